@@ -51,6 +51,9 @@ const CALLS_TO_RECONNECT: u32 = 3;
 /// A record waits for its spare's start, perhaps just as an outage ends. So the streak must also have lasted as long as this many starts.
 const LONG_STREAK_STARTS: u32 = 10;
 
+/// A child that fails this many new records in a row while another succeeds is an outlier. Fewer may well be bad records.
+const OUTLIER_RECORDS: u32 = 10;
+
 /// A child's failed calls since its last success.
 #[derive(Debug)]
 pub(super) struct Streak {
@@ -253,7 +256,7 @@ impl Balancer {
         if other_has_succeeded && streak.calls_after_success < CALLS_TO_RECONNECT {
             return Choice::Use(index);
         }
-        let is_outlier = other_has_succeeded && streak.has_several_new_records();
+        let is_outlier = other_has_succeeded && streak.calls_with_new_records >= OUTLIER_RECORDS;
         let looks_broken = streak.is_long(self.start_time.unwrap_or_default())
             || (is_outlier && failed_here && streak.has_repeat);
         let can_start = (self.has_run_several || is_outlier)

@@ -449,7 +449,7 @@ fn recovery_replaces_no_child() {
         balancer.record(&mut first, &[RecordId(1)], &failure, load, at(time));
         balancer.record(
             &mut second,
-            &[RecordId(2 + time % 2)],
+            &[RecordId(2 + time % 10)],
             &failure,
             load,
             at(time),
@@ -492,6 +492,30 @@ fn bad_records_between_successes_replace_no_child() {
             record % 100 == 0
         });
         assert_eq!((totals.given_up, totals.replaced.len()), (10, 0));
+    }
+}
+
+#[test]
+fn few_bad_records_beside_successes_replace_no_child() {
+    let (mut balancer, mut streak, start) = (Balancer::default(), None, Instant::now());
+    let load = Load {
+        calls: 2,
+        concurrency: 2,
+    };
+    for call in 0..25 {
+        let (ids, now) = ([RecordId(call % 5)], start + Duration::from_secs(call));
+        assert_eq!(
+            balancer.choose(only_idle(&mut streak, now), &ids, load, now),
+            Choice::Use(0)
+        );
+        balancer.record(
+            &mut streak,
+            &ids,
+            &[Outcome::Retry { after: None }],
+            load,
+            now,
+        );
+        balancer.record(&mut None, &[RecordId(99)], &[Outcome::Done], load, now);
     }
 }
 
