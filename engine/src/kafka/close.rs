@@ -103,8 +103,11 @@ impl CloseWatch {
     }
 }
 
-/// How long the closer thread tries to leave the group.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a static member tries to leave the group before it closes.
+pub(super) const UNSUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The max wait for the close, which is librdkafka's max `session.timeout.ms`. Without a coordinator, a pending commit delays the close
+/// by a session timeout. Destroying the client meanwhile takes just as long, and librdkafka's (2.16.0) main thread spins all that time.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The poll timeout while leaving the group.
 const POLL_TIMEOUT: Duration = Duration::from_millis(20);
 /// How often the closer thread checks whether the client is still in use.
@@ -116,7 +119,7 @@ fn leave(
     rebalance: &mut Rebalance,
     static_member: StaticMember,
 ) -> LeaveOutcome {
-    let (client, deadline) = (shared.client(), Instant::now() + LEAVE_TIMEOUT);
+    let (client, deadline) = (shared.client(), Instant::now() + UNSUBSCRIBE_TIMEOUT);
     let mut poller = LeavePoller {
         shared,
         rebalance,
@@ -139,6 +142,7 @@ fn leave(
     if let Err(failure) = client.begin_close() {
         return LeaveOutcome::Fatal(ClientError::of(failure));
     }
+    let deadline = Instant::now() + CLOSE_TIMEOUT;
     while !client.is_closed() {
         if Instant::now() >= deadline {
             return LeaveOutcome::Unfinished;

@@ -368,3 +368,30 @@ fn fetch_error_is_not_empty_metadata() {
     };
     assert!(denied, "the error is reported");
 }
+
+/// A client that is destroyed before then looks for no coordinator, and spins until the session timeout.
+#[test]
+fn close_waits_for_a_pending_commit() {
+    use crate::kafka::close::{CloseState, UNSUBSCRIBE_TIMEOUT};
+    use crate::kafka::{LeaveOutcome, StaticMember};
+
+    let broker = broker(1);
+    let mut member = Consumer::open(properties(&broker).set("session.timeout.ms", "300000"));
+    member.take_assignment(|_| 0);
+    broker.broker_down(1).expect("down");
+    let response = member
+        .group
+        .commit(&[offset(0, 1, "")], Duration::from_millis(300), || true);
+    assert!(
+        matches!(response, CommitResponse::TimedOut(_)),
+        "{response:?}"
+    );
+    let watch = member.source.close_watch();
+    let outcome = member.source.leave(
+        UNSUBSCRIBE_TIMEOUT + Duration::from_secs(1),
+        StaticMember::Stays,
+    );
+    assert_eq!(outcome, LeaveOutcome::Unfinished);
+    broker.broker_up(1).expect("up");
+    assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
+}
