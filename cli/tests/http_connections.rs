@@ -167,21 +167,37 @@ fn bad_replica_is_left() {
     assert!(server.connections.load(Ordering::Relaxed) > 2);
 }
 
+/// More replicas respond 502 than failures may close connections.
+#[test]
+fn each_unanswered_retry_reaches_another_replica() {
+    let connections = AtomicUsize::new(0);
+    let server = Server::start(move |_| {
+        let replica =
+            REPLICA.with(|it| *it.get_or_init(|| connections.fetch_add(1, Ordering::Relaxed)));
+        if replica < 100 { "502 Bad Gateway" } else { OK }.to_owned()
+    });
+    let run = server
+        .run("--generate 1,1,1 --records 1 --retry 1ms,1,1ms,101 --circuit off --dead-letter dead");
+    assert_eq!(count_events(&run.success().1, "start"), 101);
+    assert_eq!(server.connections.load(Ordering::Relaxed), 101);
+}
+
 #[test]
 fn outage_opens_few_connections() {
-    for status in ["500 Internal Server Error", "502 Bad Gateway"] {
-        let server =
-            Server::start(move |_| format!("{RAW}HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n"));
-        let started = Instant::now();
-        server.run("--concurrency 4 --generate 50,50,1 --records 50 --retry 1ms,1,1ms,10 --dead-letter dead").success();
-        assert_eq!(server.requests().len(), 500);
-        let periods = 1.0 + started.elapsed().as_secs_f64() / 30.0;
-        let connections = server.connections.load(Ordering::Relaxed);
-        assert!(
-            connections as f64 <= (30.0 + 4.0) * periods,
-            "{status}: {connections}"
-        );
-    }
+    let server = Server::start(|_| {
+        format!("{RAW}HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\n\r\n")
+    });
+    let started = Instant::now();
+    let options =
+        "--concurrency 4 --generate 50,50,1 --records 50 --retry 1ms,1,1ms,10 --dead-letter dead";
+    server.run(options).success();
+    assert_eq!(server.requests().len(), 500);
+    let periods = 1.0 + started.elapsed().as_secs_f64() / 30.0;
+    let connections = server.connections.load(Ordering::Relaxed);
+    assert!(
+        connections as f64 <= (30.0 + 4.0) * periods,
+        "{connections}"
+    );
 }
 
 #[test]

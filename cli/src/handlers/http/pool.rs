@@ -35,7 +35,7 @@ const MAX_AGE_MILLIS: Range<u64> = 30_000..60_000;
 /// In this period, failures may close one connection for each concurrent call. That is about as many as their age closes.
 const CLOSE_PERIOD: Duration = Duration::from_millis(MAX_AGE_MILLIS.start);
 
-/// With a low concurrency it is one a second, so that each retry after a 502 or 504 can reach another replica.
+/// With a low concurrency it is one a second, since it can take several new connections to reach a good replica.
 const MIN_CLOSES_PER_PERIOD: u32 = 30;
 
 /// How long a connection may take to become idle after its response. It doesn't if the server has not read the request.
@@ -57,7 +57,7 @@ pub(super) struct Pool {
     idle: Mutex<VecDeque<Connection>>,
 }
 
-/// Whether a request is sent again after a reused connection has failed.
+/// Whether a request is sent again after a reused connection has failed. If not, it gets a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resend {
     Once,
@@ -140,7 +140,7 @@ impl Pool {
     }
 
     /// Posts on an idle connection if there is one. If that fails before any byte of a response, the server has closed it
-    /// or was replaced, and the other idle ones are no better. They are dropped, and the request may be resent on a new one.
+    /// or was replaced, and the other idle ones are no better. They are dropped, and the request is resent on a new one.
     pub(super) async fn post(
         &self,
         headers: HeaderMap,
@@ -150,10 +150,8 @@ impl Pool {
     ) -> Result<(Response<Incoming>, Connection), PostError> {
         let mut was_sent = false;
         // Without a resend, a stale connection would fail the attempt, so a new one takes its place.
-        let reused = self
-            .take_idle()
-            .filter(|_| resend == Resend::Once || !self.may_close(Instant::now()));
-        if let Some(mut connection) = reused {
+        // That has no rate limit, or the record would use up its attempts on one bad replica.
+        if let Some(mut connection) = self.take_idle().filter(|_| resend == Resend::Once) {
             // The first request may have crashed the server.
             was_sent = true;
             let request = self.request(headers.clone(), body.clone());
@@ -161,12 +159,7 @@ impl Pool {
             match sent.map_err(|_| PostError::Failed(self.timeout_error()))? {
                 Ok(response) => return Ok((response, connection)),
                 Err(error) if connection.has_response.load(Ordering::Relaxed) => return Err(error),
-                Err(error) => {
-                    self.idle().clear();
-                    if resend == Resend::Never {
-                        return Err(error);
-                    }
-                }
+                Err(_) => self.idle().clear(),
             }
         }
         let connected = timeout_at(deadline, self.connect()).await;
