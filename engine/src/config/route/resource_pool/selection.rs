@@ -13,6 +13,9 @@ use crate::api::record::Record;
 /// Failing values are outliers while at most one in this many fails. More suggest an outage, or bad records.
 const VALUES_PER_OUTLIER: usize = 4;
 
+/// A dormant value replaces a broken one only from this streak on. A flaky dependency also makes values look broken, but rarely for so long.
+const SUBSTITUTION_STREAK: u32 = 10;
+
 /// The first ejection is short, so that a few bad records in a row cost nearly nothing.
 pub(super) const MIN_EJECTION: Duration = Duration::from_millis(1);
 
@@ -62,10 +65,10 @@ impl<S> State<S> {
         }
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
         // After an outage, too, records succeed on another value than the one that failed them. But that ejects none.
-        let are_useless = self
-            .failed
-            .iter()
-            .all(|entry| (entry.is_broken && entry.ejection.is_some()) || !entry.has_worked);
+        let are_useless = self.failed.iter().all(|entry| {
+            let is_outlier = entry.ejection.is_some() && entry.streak >= SUBSTITUTION_STREAK;
+            (entry.is_broken && is_outlier) || !entry.has_worked
+        });
         let substitute = self
             .dormant
             .iter()

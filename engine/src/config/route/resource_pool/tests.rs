@@ -429,6 +429,26 @@ fn recovery_reaches_no_dormant_value() {
 }
 
 #[test]
+fn few_failures_wake_no_dormant_value() {
+    let (fixture, mut in_use) = Fixture::new(3, 2);
+    let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+    let mut other = in_use.pop_front().expect("a value");
+    fixture.advance(2 * DORMANT_AFTER);
+    let failures_until_dormant = (0..100).find(|offset| {
+        let entry = pool.take(&[], clock).expect("a value");
+        if entry.value == 0 {
+            return true;
+        }
+        let record = [fixture.record(*offset).position()];
+        pool.put(entry, Evidence::Failure, record, clock);
+        pool.lock().record_success(&mut other, record);
+        fixture.advance(MAX_EJECTION);
+        false
+    });
+    assert_eq!(failures_until_dormant, Some(10));
+}
+
+#[test]
 fn values_that_only_skipped_become_dormant() {
     let (fixture, in_use) = Fixture::new(16, 0);
     let (pool, clock) = (&fixture.pool, fixture.shared.clock());
