@@ -4,7 +4,7 @@
 //! failed is only used last, until there is evidence against it:
 //!
 //! ```text
-//!   healthy --fails--> failing --a record that it failed succeeds on another--> on trial --fails 3 more calls--> replaced
+//!   healthy --fails--> failing --a record that it failed succeeds on another--> on trial --keeps failing--> replaced
 //!      ^------------------'-------------------- succeeds ---------------------------'
 //! ```
 //!
@@ -29,6 +29,9 @@ use crate::handlers::token_bucket::TokenBucket;
 /// After an outage, too, records succeed on another child than the one that failed them. So a child has to fail this many further calls.
 const TRIAL_CALLS: u32 = 3;
 
+/// A flaky dependency also gives evidence, but rarely a streak of this many calls.
+const BROKEN_CALLS: u32 = 10;
+
 /// In this period, evidence may replace one child for each concurrent call. A flaky dependency gives false evidence now and then.
 const REPLACEMENT_PERIOD: Duration = Duration::from_secs(300);
 const MIN_REPLACEMENTS_PER_PERIOD: u32 = 4;
@@ -48,6 +51,13 @@ const DORMANT_AFTER: Duration = Duration::from_secs(1);
 /// The calls that a child with a stale connection may need for a success.
 const CALLS_TO_RECONNECT: u32 = 3;
 
+/// A child may reconnect on a timer, sooner than a new one would be ready. So it also gets as long as this many starts.
+const STARTS_TO_RECONNECT: u32 = 3;
+
+/// A spare may wait for the failed dependency or for a lock, and hold up its record. So it has to read that within this many starts.
+const START_TIMEOUT_STARTS: u32 = 3;
+const MIN_START_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A record waits for its spare's start, perhaps just as an outage ends. So the streak must also have lasted as long as this many starts.
 const LONG_STREAK_STARTS: u32 = 10;
 
@@ -63,8 +73,9 @@ pub(super) struct Streak {
     calls: u32,
     /// The calls in which a record failed for the first time.
     calls_with_new_records: u32,
-    /// The calls since another child has succeeded.
+    /// The calls since another child has succeeded, and when the first of them ended.
     calls_after_success: u32,
+    first_after_success_at: Instant,
     /// The calls since there is evidence.
     trial_calls: u32,
     /// True once a record has failed twice.
@@ -83,6 +94,7 @@ impl Streak {
             calls: 0,
             calls_with_new_records: 0,
             calls_after_success: 0,
+            first_after_success_at: now,
             trial_calls: 0,
             has_repeat: false,
         }
@@ -95,6 +107,15 @@ impl Streak {
 
     fn has_several_new_records(&self) -> bool {
         self.calls_with_new_records > 1
+    }
+
+    fn is_broken(&self) -> bool {
+        self.trial_calls > 0 && self.calls >= BROKEN_CALLS
+    }
+
+    fn has_failed_to_reconnect(&self, start_time: Duration) -> bool {
+        self.calls_after_success >= CALLS_TO_RECONNECT
+            && self.last_at - self.first_after_success_at >= start_time * STARTS_TO_RECONNECT
     }
 
     fn is_long(&self, start_time: Duration) -> bool {
@@ -236,7 +257,7 @@ impl Balancer {
         }
         let are_useless = failing
             .iter()
-            .all(|(_, streak)| streak.trial_calls > 0 || !streak.has_worked);
+            .all(|(_, streak)| streak.is_broken() || !streak.has_worked);
         if let Some(index) = healthy.or(substitute.filter(|_| are_useless)) {
             return Choice::Use(index);
         }
@@ -253,12 +274,12 @@ impl Balancer {
         let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
         let other_has_succeeded = self.succeeded_at > Some(streak.first_at);
         // After an outage every child has a long streak, until it has reconnected.
-        if other_has_succeeded && streak.calls_after_success < CALLS_TO_RECONNECT {
+        if other_has_succeeded && !streak.has_failed_to_reconnect(self.start_time()) {
             return Choice::Use(index);
         }
         let is_outlier = other_has_succeeded && streak.calls_with_new_records >= OUTLIER_RECORDS;
-        let looks_broken = streak.is_long(self.start_time.unwrap_or_default())
-            || (is_outlier && failed_here && streak.has_repeat);
+        let looks_broken =
+            streak.is_long(self.start_time()) || (is_outlier && failed_here && streak.has_repeat);
         let can_start = (self.has_run_several || is_outlier)
             && self
                 .start_failed_at
@@ -341,7 +362,19 @@ impl Balancer {
             self.failed_at = Some(now);
         }
         self.extend(streak, &failed, now);
-        streak.trial_calls >= TRIAL_CALLS && self.may_replace(load, now)
+        streak.is_broken()
+            && streak.trial_calls >= TRIAL_CALLS
+            && streak.has_failed_to_reconnect(self.start_time())
+            && self.may_replace(load, now)
+    }
+
+    fn start_time(&self) -> Duration {
+        self.start_time.unwrap_or_default()
+    }
+
+    /// Returns the time within which a spare has to read its request.
+    pub(super) fn start_timeout(&self) -> Duration {
+        MIN_START_TIMEOUT.max(self.start_time() * START_TIMEOUT_STARTS)
     }
 
     /// Records failures that count against no child, because it has ended or has handled the rest of the batch.
@@ -372,6 +405,9 @@ impl Balancer {
         }
         if streak.calls == 0 {
             streak.first_at = now;
+        }
+        if streak.calls_after_success == 0 {
+            streak.first_after_success_at = now;
         }
         if self.succeeded_at > Some(streak.first_at) {
             streak.calls_after_success = streak.calls_after_success.saturating_add(1);

@@ -149,6 +149,24 @@ impl ChildProcess {
             .is_some_and(|stdin| unread_bytes(stdin) > 0)
     }
 
+    /// Returns a future that ends after `timeout` if part of a request is then still in the pipe, and otherwise never.
+    pub(super) fn unread_after(
+        &self,
+        timeout: Option<Duration>,
+    ) -> impl Future<Output = ()> + use<> {
+        // The write borrows the pipe meanwhile.
+        let pipe = timeout.and_then(|_| self.stdin.as_ref()?.as_fd().try_clone_to_owned().ok());
+        async move {
+            if let Some((timeout, pipe)) = timeout.zip(pipe) {
+                tokio::time::sleep(timeout).await;
+                if unread_bytes(pipe) > 0 {
+                    return;
+                }
+            }
+            std::future::pending().await
+        }
+    }
+
     /// Closes the child's stdin, to signal that no more records follow.
     pub(super) fn close_stdin(&mut self) {
         self.stdin = None;

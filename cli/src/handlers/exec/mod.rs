@@ -228,6 +228,7 @@ impl ChildPool {
         let _call = self.concurrency.enter();
         let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
         let (mut slot, choice) = self.take_slot(&ids);
+        let mut start_timeout = None;
         match choice {
             Choice::Replace(_) => {
                 self.replace_child(&mut slot, "no working child is free")
@@ -236,10 +237,13 @@ impl ChildPool {
             Choice::Spare { .. } => {
                 tracing::info!("exec: a child keeps failing, so a spare child gets one call");
                 self.end_child(&mut slot).await;
+                start_timeout = Some(lock(&self.balancer).start_timeout());
             }
             Choice::Use(_) | Choice::Start => {}
         }
-        let mut result = slot.send_request(self, records, &request).await;
+        let mut result = slot
+            .send_request(self, records, &request, start_timeout)
+            .await;
         let is_silent_spare = matches!(
             (choice, &result),
             (Choice::Spare { .. }, Err(CallFailure::Failed(_)))
@@ -247,7 +251,7 @@ impl ChildPool {
         if is_silent_spare {
             tracing::warn!(
                 runbook = crate::output::log::SETTINGS,
-                "exec: a spare child did not respond. If only some children can run at once, set --concurrency to their number"
+                "exec: a spare child did not respond. It may need the dependency that is failing. If only some children can run at once, set --concurrency to their number"
             );
             lock(&self.balancer).record_failed_start(Instant::now());
         }

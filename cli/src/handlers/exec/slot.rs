@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use keyway::{Outcome, Reason, Record};
+use tokio::time::timeout;
 
 use super::child::{ChildProcess, NoResponse};
 use super::{CallFailure, ChildPool};
@@ -22,12 +23,13 @@ pub(super) struct WorkerSlot {
 }
 
 impl WorkerSlot {
-    /// Returns the outcome of each record.
+    /// Returns the outcome of each record. The call also fails if the child has not read the request within `start_timeout`.
     pub(super) async fn send_request(
         &mut self,
         children: &ChildPool,
         records: &[&Record],
         request: &[u8],
+        start_timeout: Option<Duration>,
     ) -> Result<Vec<Outcome>, CallFailure> {
         self.drop_if_unsolicited(children).await;
         loop {
@@ -43,10 +45,14 @@ impl WorkerSlot {
                 let reason = "cancelled while the child was being replaced";
                 return Err(CallFailure::Unavailable(reason.into()));
             }
-            let exchange =
-                tokio::time::timeout(children.timeout, child.send_request(request)).await;
+            let unread = child.unread_after(start_timeout);
+            let exchange = tokio::select! {
+                biased;
+                exchange = timeout(children.timeout, child.send_request(request)) => exchange.ok(),
+                () = unread => None,
+            };
             let result = match exchange {
-                Ok(Ok(response)) => {
+                Some(Ok(response)) => {
                     let outcome = children.outcomes(&response, records, child);
                     if let Some(child) = self.child.take_if(|_| outcome.is_err()) {
                         children.retire_child(child, children.timeout).await;
@@ -54,16 +60,16 @@ impl WorkerSlot {
                     outcome.map_err(Reason::from)
                 }
                 // The child had exited before it read the request. Only a reused child can have done that.
-                Ok(Err(NoResponse { unread: true, .. })) if !is_new => {
+                Some(Err(NoResponse { unread: true, .. })) if !is_new => {
                     children.report_contradiction(child.audit_extra_output());
                     self.child = None;
                     continue;
                 }
-                Ok(Err(failure)) => {
+                Some(Err(failure)) => {
                     let failure = children.classify(failure, &child.group).await;
                     return Err(self.discard_child(failure));
                 }
-                Err(_) => Err(children.timeout_error(child)),
+                None => Err(children.timeout_error(child)),
             };
             return match result {
                 Ok(outcome) => {

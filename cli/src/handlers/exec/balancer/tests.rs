@@ -471,6 +471,54 @@ fn recovery_replaces_no_child() {
     }
 }
 
+/// A child fails a call each 10 ms, and another handles its record. Returns the time until it is replaced.
+fn time_until_replaced(start_time: Duration) -> Option<Duration> {
+    let (mut balancer, start) = (Balancer::default(), Instant::now());
+    let load = Load {
+        calls: 2,
+        concurrency: 2,
+    };
+    let (mut streak, ready) = (Some(Streak::of_new_child(start)), start + start_time);
+    balancer.record(&mut streak, &[RecordId(0)], &[Outcome::Done], load, ready);
+    let failure = [Outcome::Retry { after: None }];
+    (1..10_000).find_map(|call| {
+        let (ids, now) = ([RecordId(call)], ready + Duration::from_millis(10 * call));
+        let is_replaced = balancer.record(&mut streak, &ids, &failure, load, now)
+            || balancer.choose(only_idle(&mut streak, now), &ids, load, now) != Choice::Use(0);
+        balancer.record(&mut None, &ids, &[Outcome::Done], load, now);
+        is_replaced.then(|| now - ready)
+    })
+}
+
+#[test]
+fn slow_start_delays_the_replacement() {
+    let times = [0, 3].map(|seconds| time_until_replaced(Duration::from_secs(seconds)));
+    assert_eq!(times, [100, 9_030].map(Duration::from_millis).map(Some));
+}
+
+#[test]
+fn few_failures_wake_no_dormant_child() {
+    let (mut balancer, start) = (Balancer::default(), Instant::now());
+    let load = Load {
+        calls: 1,
+        concurrency: 3,
+    };
+    let (mut streak, now) = (None, start + 2 * DORMANT_AFTER);
+    let failures_until_dormant = (1..100).find(|call| {
+        let (ids, failure) = ([RecordId(*call)], [Outcome::Retry { after: None }]);
+        balancer.record(&mut streak, &ids, &failure, load, now);
+        balancer.record(&mut None, &ids, &[Outcome::Done], load, now);
+        let dormant = IdleChild {
+            index: 1,
+            used_at: start,
+            streak: None,
+        };
+        let idle = std::iter::once(dormant).chain(only_idle(&mut streak, now));
+        balancer.choose(idle, &ids, load, now) == Choice::Use(1)
+    });
+    assert_eq!(failures_until_dormant, Some(10));
+}
+
 #[test]
 fn program_that_ran_alone_gets_no_spare() {
     for bad in [0..30, 5..30] {
