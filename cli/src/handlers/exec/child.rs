@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufR
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::audit::Audits;
-use super::balancer::Streak;
+use super::balancer::Health;
 use crate::handlers::exhaustion::Exhaustion;
 use crate::output::stderr::PIPE_BYTES;
 
@@ -33,9 +33,7 @@ pub(super) struct ChildProcess {
     /// True once one of the child's responses has included an offset.
     pub(super) sends_offsets: bool,
     pub(super) audit: Audits,
-    pub(super) streak: Option<Streak>,
-    /// When its last call ended.
-    pub(super) used_at: Instant,
+    pub(super) health: Health,
     /// The number of bytes that the child has written outside of its responses.
     extra_bytes: u64,
     /// The trailing extra bytes that don't form a complete line yet.
@@ -127,8 +125,7 @@ impl ChildProcess {
             group: Arc::new(ProcessGroup { child }),
             sends_offsets: false,
             audit: Audits::default(),
-            streak: Some(Streak::of_new_child(Instant::now())),
-            used_at: Instant::now(),
+            health: Health::new(Instant::now()),
             extra_bytes: 0,
             partial_line: Vec::new(),
         })
@@ -147,24 +144,6 @@ impl ChildProcess {
         self.stdin
             .as_ref()
             .is_some_and(|stdin| unread_bytes(stdin) > 0)
-    }
-
-    /// Returns a future that ends after `timeout` if part of a request is then still in the pipe, and otherwise never.
-    pub(super) fn unread_after(
-        &self,
-        timeout: Option<Duration>,
-    ) -> impl Future<Output = ()> + use<> {
-        // The write borrows the pipe meanwhile.
-        let pipe = timeout.and_then(|_| self.stdin.as_ref()?.as_fd().try_clone_to_owned().ok());
-        async move {
-            if let Some((timeout, pipe)) = timeout.zip(pipe) {
-                tokio::time::sleep(timeout).await;
-                if unread_bytes(pipe) > 0 {
-                    return;
-                }
-            }
-            std::future::pending().await
-        }
     }
 
     /// Closes the child's stdin, to signal that no more records follow.

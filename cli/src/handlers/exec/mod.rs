@@ -38,7 +38,7 @@ use super::{Concurrency, External, OnSuccess, Settings, json, tombstones};
 use crate::output::error::FatalError;
 use crate::output::stderr::Relay;
 use audit::OutcomeClass;
-use balancer::{Balancer, Choice, IdleChild, Load};
+use balancer::Balancer;
 use child::{ChildError, ChildProcess, NoResponse, ProcessGroup};
 use line::RequestId;
 use slot::WorkerSlot;
@@ -227,48 +227,10 @@ impl ChildPool {
         request.push(b'\n');
         let _call = self.concurrency.enter();
         let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
-        let (mut slot, choice) = self.take_slot(&ids);
-        let mut start_timeout = None;
-        match choice {
-            Choice::Replace(_) => {
-                self.replace_child(&mut slot, "no working child is free")
-                    .await;
-            }
-            Choice::Spare { .. } => {
-                tracing::info!("exec: a child keeps failing, so a spare child gets one call");
-                self.end_child(&mut slot).await;
-                start_timeout = Some(lock(&self.balancer).start_timeout());
-            }
-            Choice::Use(_) | Choice::Start => {}
-        }
-        let mut result = slot
-            .send_request(self, records, &request, start_timeout)
-            .await;
-        let is_silent_spare = matches!(
-            (choice, &result),
-            (Choice::Spare { .. }, Err(CallFailure::Failed(_)))
-        );
-        if is_silent_spare {
-            tracing::warn!(
-                runbook = crate::output::log::SETTINGS,
-                "exec: a spare child did not respond. It may need the dependency that is failing. If only some children can run at once, set --concurrency to their number"
-            );
-            lock(&self.balancer).record_failed_start(Instant::now());
-        }
-        if is_silent_spare
-            || result
-                .as_ref()
-                .is_ok_and(|outcomes| choice.is_failed_spare(outcomes))
-        {
-            self.end_child(&mut slot).await;
-            // The idle child might have handled the records, so they use no attempt.
-            result = Ok(vec![Outcome::Postpone(Duration::ZERO); records.len()]);
-        } else if self.record_result(&mut slot, &ids, &result) {
-            self.replace_child(
-                &mut slot,
-                "a record that it failed has succeeded on another",
-            )
-            .await;
+        let mut slot = self.take_slot(&ids);
+        let result = slot.send_request(self, records, &request).await;
+        if self.record_result(&mut slot, &ids, &result) {
+            self.replace_child(&mut slot).await;
         }
         let mut free_slots = lock(&self.free_slots);
         match slot.child {
@@ -280,30 +242,15 @@ impl ChildPool {
         result.map_err(|failure| self.check_contradiction().err().unwrap_or(failure))
     }
 
-    fn take_slot(&self, records: &[RecordId]) -> (WorkerSlot, Choice) {
+    fn take_slot(&self, records: &[RecordId]) -> WorkerSlot {
         let mut free_slots = lock(&self.free_slots);
-        let slots = free_slots.iter_mut().enumerate();
-        let idle = slots.filter_map(|(index, slot)| {
-            let child = slot.child.as_mut()?;
-            Some(IdleChild {
-                index,
-                used_at: child.used_at,
-                streak: child.streak.as_mut(),
-            })
-        });
-        let choice = lock(&self.balancer).choose(idle, records, self.load(), Instant::now());
-        let index = match choice {
-            Choice::Use(index)
-            | Choice::Replace(index)
-            | Choice::Spare {
-                evicts: Some(index),
-            } => Some(index),
-            Choice::Start | Choice::Spare { evicts: None } => {
-                free_slots.iter().rposition(|slot| slot.child.is_none())
-            }
+        let slots = free_slots.iter().enumerate();
+        let idle = slots.filter_map(|(index, slot)| Some((index, &slot.child.as_ref()?.health)));
+        let slot = match lock(&self.balancer).choose(idle, records, Instant::now()) {
+            Some(index) => free_slots.remove(index),
+            None => free_slots.pop_back(),
         };
-        let slot = index.and_then(|index| free_slots.remove(index));
-        (slot.unwrap_or_default(), choice)
+        slot.unwrap_or_default()
     }
 
     /// Reports a call to the balancer. Returns true if the slot's child is to be replaced.
@@ -318,41 +265,20 @@ impl ChildPool {
             balancer.record_without_streak(records);
             return false;
         };
-        child.used_at = Instant::now();
-        balancer.record(
-            &mut child.streak,
-            records,
-            outcomes,
-            self.load(),
-            child.used_at,
-        )
-    }
-
-    fn load(&self) -> Load {
-        Load {
-            calls: self.concurrency.calls(),
-            concurrency: self.concurrency.applied(),
-        }
-    }
-
-    async fn replace_child(&self, slot: &mut WorkerSlot, reason: &str) {
-        if !*self.shutting_down.borrow() {
-            tracing::warn!(
-                runbook = crate::output::log::SETTINGS,
-                "exec: replacing a child that keeps failing: {reason}"
-            );
-        }
-        self.end_child(slot).await;
+        let (concurrency, now) = (self.concurrency.applied(), Instant::now());
+        balancer.record(&mut child.health, records, outcomes, concurrency, now)
     }
 
     /// Ends the slot's child. Its successor starts only afterwards, since it may need the same lock, port or memory.
-    async fn end_child(&self, slot: &mut WorkerSlot) {
+    async fn replace_child(&self, slot: &mut WorkerSlot) {
         let Some(child) = slot.child.take_if(|_| !*self.shutting_down.borrow()) else {
             return;
         };
+        tracing::warn!(
+            runbook = crate::output::log::SETTINGS,
+            "exec: replacing a child that keeps failing: a record that it failed has succeeded on another"
+        );
         self.retire_child(child, SHUTDOWN_TIMEOUT).await;
-        // As after a backoff, the call then checks whether its records were cancelled meanwhile.
-        slot.not_before = Some(Instant::now());
     }
 
     /// Reads a child's response, which takes effect only if all of it is valid.

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use keyway::{Outcome, Reason, Record};
-use tokio::time::timeout;
 
 use super::child::{ChildProcess, NoResponse};
 use super::{CallFailure, ChildPool};
@@ -19,17 +18,16 @@ pub(super) struct WorkerSlot {
     pub(super) child: Option<ChildProcess>,
     /// The number of child failures since the last valid response.
     failures: u32,
-    pub(super) not_before: Option<Instant>,
+    not_before: Option<Instant>,
 }
 
 impl WorkerSlot {
-    /// Returns the outcome of each record. The call also fails if the child has not read the request within `start_timeout`.
+    /// Returns the outcome of each record.
     pub(super) async fn send_request(
         &mut self,
         children: &ChildPool,
         records: &[&Record],
         request: &[u8],
-        start_timeout: Option<Duration>,
     ) -> Result<Vec<Outcome>, CallFailure> {
         self.drop_if_unsolicited(children).await;
         loop {
@@ -45,14 +43,10 @@ impl WorkerSlot {
                 let reason = "cancelled while the child was being replaced";
                 return Err(CallFailure::Unavailable(reason.into()));
             }
-            let unread = child.unread_after(start_timeout);
-            let exchange = tokio::select! {
-                biased;
-                exchange = timeout(children.timeout, child.send_request(request)) => exchange.ok(),
-                () = unread => None,
-            };
+            let exchange =
+                tokio::time::timeout(children.timeout, child.send_request(request)).await;
             let result = match exchange {
-                Some(Ok(response)) => {
+                Ok(Ok(response)) => {
                     let outcome = children.outcomes(&response, records, child);
                     if let Some(child) = self.child.take_if(|_| outcome.is_err()) {
                         children.retire_child(child, children.timeout).await;
@@ -60,16 +54,16 @@ impl WorkerSlot {
                     outcome.map_err(Reason::from)
                 }
                 // The child had exited before it read the request. Only a reused child can have done that.
-                Some(Err(NoResponse { unread: true, .. })) if !is_new => {
+                Ok(Err(NoResponse { unread: true, .. })) if !is_new => {
                     children.report_contradiction(child.audit_extra_output());
                     self.child = None;
                     continue;
                 }
-                Some(Err(failure)) => {
+                Ok(Err(failure)) => {
                     let failure = children.classify(failure, &child.group).await;
                     return Err(self.discard_child(failure));
                 }
-                None => Err(children.timeout_error(child)),
+                Err(_) => Err(children.timeout_error(child)),
             };
             return match result {
                 Ok(outcome) => {

@@ -42,15 +42,7 @@ fn steady(concurrency: u32, records: u64, gap: u64) -> Traffic {
     }
 }
 
-/// The first two calls overlap, which shows that the program can run twice.
-fn with_two_children(traffic: Traffic) -> Traffic {
-    Traffic {
-        burst: traffic.batch as u64,
-        ..traffic
-    }
-}
-
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 struct Totals {
     starts: u32,
     replaced: Vec<u32>,
@@ -78,60 +70,28 @@ fn simulate_with(
         (Balancer::default(), Totals::default(), Instant::now());
     let arrival = |record: u64| record.saturating_sub(traffic.burst) * traffic.gap;
     let mut due = BTreeSet::from_iter((0..traffic.records).map(|record| (arrival(record), record)));
-    let mut idle: Vec<(u32, Option<Streak>, Instant)> = Vec::new();
+    let mut idle: Vec<(u32, Health)> = Vec::new();
+    let at = |time| epoch + Duration::from_millis(time);
     let (mut busy, mut attempts, mut time) = (BTreeMap::new(), BTreeMap::new(), 0);
     let concurrency = traffic.concurrency;
     loop {
-        let load = Load {
-            calls: busy.len() + 1,
-            concurrency,
-        };
         let next_end = busy.keys().next().map_or(u64::MAX, |&(end, _)| end);
         let next_start = due.first().map(|(at, _)| time.max(*at));
         if let Some(start) =
-            next_start.filter(|at| *at < next_end && load.calls <= concurrency as usize)
+            next_start.filter(|at| *at < next_end && busy.len() < concurrency as usize)
         {
             time = start;
             let count = due.range(..(time + 1, 0)).take(traffic.batch).count();
             let ids = Vec::from_iter((0..count).filter_map(|_| Some(RecordId(due.pop_first()?.1))));
-            let children = idle
-                .iter_mut()
-                .enumerate()
-                .map(|(index, (_, streak, used_at))| IdleChild {
-                    index,
-                    used_at: *used_at,
-                    streak: streak.as_mut(),
-                });
-            let choice = match policy {
-                Policy::Balancer => {
-                    balancer.choose(children, &ids, load, epoch + Duration::from_millis(time))
-                }
-                Policy::Lifo => children
-                    .len()
-                    .checked_sub(1)
-                    .map_or(Choice::Start, Choice::Use),
+            let children = idle.iter().map(|(_, health)| health).enumerate();
+            let index = match policy {
+                Policy::Balancer => balancer.choose(children, &ids, at(time)),
+                Policy::Lifo => idle.len().checked_sub(1),
             };
-            let (child, streak) = match choice {
-                Choice::Use(index) => {
-                    let (child, streak, _) = idle.remove(index);
-                    (child, streak)
-                }
-                choice => {
-                    if let Choice::Replace(index)
-                    | Choice::Spare {
-                        evicts: Some(index),
-                    } = choice
-                    {
-                        totals.replaced.push(idle.remove(index).0);
-                    }
-                    totals.starts += 1;
-                    (
-                        totals.starts,
-                        Some(Streak::of_new_child(epoch + Duration::from_millis(time))),
-                    )
-                }
-            };
-            assert!(idle.len() + load.calls <= concurrency as usize);
+            let (child, health) = index.map(|index| idle.remove(index)).unwrap_or_else(|| {
+                totals.starts += 1;
+                (totals.starts, Health::new(at(time)))
+            });
             let outcomes = Vec::from_iter(ids.iter().map(|id| {
                 if fails(child, id.0, time) {
                     Outcome::Retry { after: None }
@@ -144,29 +104,19 @@ fn simulate_with(
             } else {
                 100
             };
-            busy.insert((time + duration, child), (streak, ids, outcomes, choice));
+            busy.insert((time + duration, child), (health, ids, outcomes));
             continue;
         }
-        let Some(((end, child), (mut streak, ids, outcomes, choice))) = busy.pop_first() else {
+        let Some(((end, child), (mut health, ids, outcomes))) = busy.pop_first() else {
             return totals;
         };
         time = end;
-        if choice.is_failed_spare(&outcomes) {
-            due.extend(ids.iter().map(|id| (time, id.0)));
-            continue;
-        }
         if policy == Policy::Balancer
-            && balancer.record(
-                &mut streak,
-                &ids,
-                &outcomes,
-                load,
-                epoch + Duration::from_millis(time),
-            )
+            && balancer.record(&mut health, &ids, &outcomes, concurrency, at(time))
         {
             totals.replaced.push(child);
         } else {
-            idle.push((child, streak, epoch + Duration::from_millis(time)));
+            idle.push((child, health));
         }
         for (id, _) in ids
             .iter()
@@ -178,39 +128,10 @@ fn simulate_with(
             if *used == 5 {
                 totals.given_up += 1;
             } else {
-                due.insert((time + (500_u64 << *used), id.0));
+                let jitter = fastrand::Rng::with_seed((id.0 << 8) | u64::from(*used)).u64(..100);
+                due.insert((time + (500_u64 << *used) + jitter, id.0));
             }
         }
-    }
-}
-
-fn only_idle(streak: &mut Option<Streak>, used_at: Instant) -> impl Iterator<Item = IdleChild<'_>> {
-    std::iter::once(IdleChild {
-        index: 0,
-        used_at,
-        streak: streak.as_mut(),
-    })
-}
-
-#[test]
-fn broken_child_costs_few_records() {
-    for traffic in all_traffic().filter(|traffic| traffic.concurrency > 1) {
-        let mut broken = None;
-        let totals = simulate(with_two_children(traffic), |child, record, _| {
-            broken = broken.or((record == 9).then_some(child));
-            broken == Some(child)
-        });
-        // One record at a time needs two of them for a long streak.
-        let given_up = if traffic.gap > 15_000 { 2 } else { 0 };
-        assert_eq!(totals.given_up, given_up, "{traffic:?}");
-        let evicted = totals
-            .replaced
-            .iter()
-            .filter(|child| broken != Some(**child));
-        assert!(
-            evicted.count() <= usize::from(traffic.concurrency == 2),
-            "{traffic:?}: {totals:?}"
-        );
     }
 }
 
@@ -275,15 +196,18 @@ fn retry_stays_after_a_burst() {
 
 #[test]
 fn new_records_stay_after_a_burst() {
-    let mut reconnected = BTreeSet::new();
     let traffic = Traffic {
         burst: 16,
         ..steady(16, 30, 150)
     };
-    simulate(traffic, |child, record, _| {
-        record > 16 && reconnected.insert(child)
+    let [ours, plain] = [Policy::Balancer, Policy::Lifo].map(|policy| {
+        let mut reconnected = BTreeSet::new();
+        simulate_with(policy, traffic, |child, record, _| {
+            record > 16 && reconnected.insert(child)
+        });
+        reconnected
     });
-    assert!(reconnected.len() <= 2, "{reconnected:?}");
+    assert_eq!(ours, plain);
 }
 
 /// Only the first child can connect, as after a password rotation.
@@ -308,13 +232,12 @@ fn bad_records_do_not_cost_the_working_child() {
 
 #[test]
 fn start_in_an_outage_stays_on_one_child() {
-    let (mut used, mut reused) = (BTreeSet::new(), BTreeSet::new());
+    let mut used = BTreeSet::new();
     simulate(after_a_burst(20_000), |child, record, _| {
-        // A spare gets only one call.
-        reused.extend((record > 100 && !used.insert(child)).then_some(child));
+        used.extend((record > 100).then_some(child));
         true
     });
-    assert_eq!(reused.len(), 1, "{reused:?}");
+    assert_eq!(used.len(), 1, "{used:?}");
 }
 
 #[test]
@@ -338,380 +261,169 @@ fn bad_records_reach_no_dormant_child() {
     assert_eq!((totals.starts, totals.given_up), (16, 24));
 }
 
+/// The child that gets this record fails from then on. Returns its number too.
+fn with_broken_child(policy: Policy, traffic: Traffic, first: u64) -> (Totals, Option<u32>) {
+    let mut broken = None;
+    let totals = simulate_with(policy, traffic, |child, record, _| {
+        broken = broken.or((record == first).then_some(child));
+        broken == Some(child)
+    });
+    (totals, broken)
+}
+
 #[test]
-fn broken_child_among_idle_ones_is_left() {
-    for gap in [70, 1_000, 20_000] {
-        let mut broken = None;
-        let totals = simulate(after_a_burst(gap), |child, record, _| {
-            broken = broken.or((record == 150).then_some(child));
-            broken == Some(child)
-        });
-        assert!(totals.given_up <= 2, "gap {gap}: {totals:?}");
+fn broken_child_costs_no_record_while_calls_overlap() {
+    let backlogs = all_traffic().filter(|traffic| traffic.concurrency > 1 && traffic.gap == 0);
+    let steady = [(2, 70), (16, 20), (16, 70), (200, 5)]
+        .map(|(concurrency, gap)| steady(concurrency, 2_000, gap));
+    for traffic in backlogs.chain(steady).chain([after_a_burst(70)]) {
+        let (totals, broken) = with_broken_child(Policy::Balancer, traffic, 150);
+        assert_eq!(totals.given_up, 0, "{traffic:?}");
+        let is_broken = |child: &u32| broken == Some(*child);
         assert!(
-            gap > 15_000 || totals.given_up == 0,
-            "gap {gap}: {totals:?}"
+            totals.replaced.iter().all(is_broken),
+            "{traffic:?}: {totals:?}"
         );
     }
 }
 
 #[test]
-fn spares_that_cannot_connect_evict_one_idle_child() {
-    let mut used = BTreeSet::new();
-    let totals = simulate(after_a_burst(20_000), |child, record, _| {
-        used.extend((record > 100 && child <= 16).then_some(child));
-        child > 16 || (110..150).contains(&record)
-    });
-    assert_eq!(
-        (totals.given_up, totals.replaced.len(), used.len()),
-        (40, 1, 1),
-        "{totals:?}"
-    );
-}
-
-#[test]
-fn children_that_only_skipped_become_dormant() {
-    let (mut balancer, start, ids) = (Balancer::default(), Instant::now(), [RecordId(1)]);
-    let (load, now) = (
-        Load {
-            calls: 1,
-            concurrency: 2,
-        },
-        start + 2 * DORMANT_AFTER,
-    );
-    let mut streaks = [(); 2].map(|()| Some(Streak::of_new_child(start)));
-    for streak in &mut streaks {
-        balancer.record(streak, &[RecordId(0)], &[Outcome::Skip], load, start);
-    }
-    balancer.record(
-        &mut streaks[1],
-        &ids,
-        &[Outcome::Retry { after: None }],
-        load,
-        now,
-    );
-    let idle = streaks
-        .iter_mut()
-        .enumerate()
-        .map(|(index, streak)| IdleChild {
-            index,
-            used_at: [start, now][index],
-            streak: streak.as_mut(),
-        });
-    assert_eq!(balancer.choose(idle, &ids, load, now), Choice::Use(1));
-}
-
-#[test]
-fn five_minute_outage_starts_few_children() {
+fn broken_child_costs_no_more_than_in_a_plain_pool() {
     for traffic in all_traffic() {
-        let totals = simulate(traffic, |_, _, time| time < 5 * MINUTE);
-        assert_eq!(totals.given_up, traffic.records);
-        let needed = if traffic.gap == 0 {
-            traffic.concurrency
-        } else {
-            traffic.concurrency.min(3)
-        };
-        assert!(totals.starts <= needed + 5, "{traffic:?}: {totals:?}");
+        let [ours, plain] = [Policy::Balancer, Policy::Lifo]
+            .map(|policy| with_broken_child(policy, traffic, 9).0.given_up);
+        assert!(ours <= plain, "{traffic:?}: {ours}, {plain}");
     }
 }
 
 #[test]
-fn bad_records_start_few_children() {
+fn outages_start_and_end_no_child() {
     for traffic in all_traffic() {
-        for (bad, period) in [(1, 10), (1, 2), (400, 800)] {
-            let totals = simulate(traffic, |_, record, _| record % period < bad);
-            assert!(
-                totals.starts <= traffic.concurrency + 5,
-                "{traffic:?}: {totals:?}"
-            );
+        for (length, period) in [(500, 7_000), (10_000, MINUTE), (5 * MINUTE, u64::MAX)] {
+            let [ours, plain] = [Policy::Balancer, Policy::Lifo]
+                .map(|policy| simulate_with(policy, traffic, |_, _, time| time % period < length));
+            assert_eq!(ours, plain, "{traffic:?}, {length}");
         }
     }
 }
 
 #[test]
-fn brief_outages_replace_no_child() {
+fn bad_records_start_and_end_no_child() {
     for traffic in all_traffic() {
-        let totals = simulate(traffic, |_, _, time| time % 7_000 < 500);
-        assert!(totals.replaced.is_empty(), "{traffic:?}: {totals:?}");
+        for (bad, period) in [(1, 100), (1, 10), (1, 2), (400, 800)] {
+            let [ours, plain] = [Policy::Balancer, Policy::Lifo]
+                .map(|policy| simulate_with(policy, traffic, |_, record, _| record % period < bad));
+            assert_eq!(ours, plain, "{traffic:?}, {bad} of {period}");
+        }
     }
 }
 
-#[test]
-fn recovery_replaces_no_child() {
-    let (mut balancer, start) = (Balancer::default(), Instant::now());
-    let load = Load {
-        calls: 2,
-        concurrency: 2,
-    };
-    let at = |second| start + Duration::from_secs(second);
-    let [mut first, mut second] = [(); 2].map(|()| Some(Streak::of_new_child(start)));
-    let failure = [Outcome::Retry { after: None }];
-    for time in 0..20 {
-        balancer.record(&mut first, &[RecordId(1)], &failure, load, at(time));
-        balancer.record(
-            &mut second,
-            &[RecordId(2 + time % 10)],
-            &failure,
-            load,
-            at(time),
-        );
-    }
-    balancer.record(&mut first, &[RecordId(1)], &[Outcome::Done], load, at(20));
-    for (time, expected) in (21..).zip([
-        Choice::Use(0),
-        Choice::Use(0),
-        Choice::Use(0),
-        Choice::Replace(0),
-    ]) {
-        let idle = only_idle(&mut second, at(time));
-        assert_eq!(
-            balancer.choose(idle, &[RecordId(2)], load, at(time)),
-            expected
-        );
-        balancer.record(&mut second, &[RecordId(2)], &failure, load, at(time));
-    }
+const FAILURE: [Outcome; 1] = [Outcome::Retry { after: None }];
+
+/// Returns a child that has succeeded once, at `ready_at`.
+fn working_child(balancer: &mut Balancer, started_at: Instant, ready_at: Instant) -> Health {
+    let mut child = Health::new(started_at);
+    balancer.record(&mut child, &[RecordId(0)], &[Outcome::Done], 2, ready_at);
+    child
 }
 
-/// A child fails a call each 10 ms, and another handles its record. Returns the time until it is replaced.
-fn time_until_replaced(start_time: Duration) -> Option<Duration> {
+/// A child fails a call each 10 ms, and another handles its record. Returns the milliseconds of each replacement in five minutes.
+fn replacements(start_time: Duration) -> Vec<u64> {
     let (mut balancer, start) = (Balancer::default(), Instant::now());
-    let load = Load {
-        calls: 2,
-        concurrency: 2,
+    let ready_at = start + start_time;
+    let [mut broken, mut other] = [(); 2].map(|()| working_child(&mut balancer, start, ready_at));
+    let is_replaced = |time: &u64| {
+        let (ids, now) = ([RecordId(*time)], ready_at + Duration::from_millis(*time));
+        let is_replaced = balancer.record(&mut broken, &ids, &FAILURE, 2, now);
+        balancer.record(&mut other, &ids, &[Outcome::Done], 2, now);
+        if is_replaced {
+            broken.streak = None;
+        }
+        is_replaced
     };
-    let (mut streak, ready) = (Some(Streak::of_new_child(start)), start + start_time);
-    balancer.record(&mut streak, &[RecordId(0)], &[Outcome::Done], load, ready);
-    let failure = [Outcome::Retry { after: None }];
-    (1..10_000).find_map(|call| {
-        let (ids, now) = ([RecordId(call)], ready + Duration::from_millis(10 * call));
-        let is_replaced = balancer.record(&mut streak, &ids, &failure, load, now)
-            || balancer.choose(only_idle(&mut streak, now), &ids, load, now) != Choice::Use(0);
-        balancer.record(&mut None, &ids, &[Outcome::Done], load, now);
-        is_replaced.then(|| now - ready)
-    })
+    (10..5 * MINUTE).step_by(10).filter(is_replaced).collect()
 }
 
 #[test]
 fn slow_start_delays_the_replacement() {
-    let times = [0, 3].map(|seconds| time_until_replaced(Duration::from_secs(seconds)));
-    assert_eq!(times, [100, 9_030].map(Duration::from_millis).map(Some));
+    let times = [0, 3].map(|seconds| replacements(Duration::from_secs(seconds))[0]);
+    assert_eq!(times, [100, 9_020]);
+}
+
+#[test]
+fn replacements_are_limited() {
+    let count = replacements(Duration::ZERO).len();
+    assert_eq!(count, 2 * MIN_REPLACEMENTS_PER_PERIOD as usize - 1);
+}
+
+#[test]
+fn child_may_reconnect_after_an_outage() {
+    let (mut balancer, now) = (Balancer::default(), Instant::now());
+    let [mut first, mut second] = [(); 2].map(|()| working_child(&mut balancer, now, now));
+    for record in 1..=20 {
+        assert!(!balancer.record(&mut second, &[RecordId(record)], &FAILURE, 2, now));
+    }
+    balancer.record(&mut first, &[RecordId(1)], &[Outcome::Done], 2, now);
+    let replaced = [(); 3].map(|()| balancer.record(&mut second, &[RecordId(2)], &FAILURE, 2, now));
+    assert_eq!(replaced, [false, false, true]);
 }
 
 #[test]
 fn few_failures_wake_no_dormant_child() {
     let (mut balancer, start) = (Balancer::default(), Instant::now());
-    let load = Load {
-        calls: 1,
-        concurrency: 3,
-    };
-    let (mut streak, now) = (None, start + 2 * DORMANT_AFTER);
+    let [dormant, mut flaky, mut other] =
+        [(); 3].map(|()| working_child(&mut balancer, start, start));
+    let now = start + 2 * DORMANT_AFTER;
     let failures_until_dormant = (1..100).find(|call| {
-        let (ids, failure) = ([RecordId(*call)], [Outcome::Retry { after: None }]);
-        balancer.record(&mut streak, &ids, &failure, load, now);
-        balancer.record(&mut None, &ids, &[Outcome::Done], load, now);
-        let dormant = IdleChild {
-            index: 1,
-            used_at: start,
-            streak: None,
-        };
-        let idle = std::iter::once(dormant).chain(only_idle(&mut streak, now));
-        balancer.choose(idle, &ids, load, now) == Choice::Use(1)
+        let ids = [RecordId(*call)];
+        balancer.record(&mut flaky, &ids, &FAILURE, 3, now);
+        balancer.record(&mut other, &ids, &[Outcome::Done], 3, now);
+        balancer.choose([&dormant, &flaky].into_iter().enumerate(), &ids, now) == Some(0)
     });
     assert_eq!(failures_until_dormant, Some(10));
 }
 
 #[test]
-fn program_that_ran_alone_gets_no_spare() {
-    for bad in [0..30, 5..30] {
-        let totals = simulate(steady(16, 40, 20_000), |_, record, _| bad.contains(&record));
-        assert_eq!(totals.starts, 1);
+fn children_that_only_skipped_become_dormant() {
+    let (mut balancer, start, ids) = (Balancer::default(), Instant::now(), [RecordId(1)]);
+    let mut children = [(); 2].map(|()| Health::new(start));
+    for child in &mut children {
+        balancer.record(child, &[RecordId(0)], &[Outcome::Skip], 2, start);
     }
-}
-
-#[test]
-fn bad_records_never_restart_the_only_child() {
-    let totals = simulate(steady(1, 180, MINUTE), |_, record, _| record % 3 == 0);
-    assert_eq!((totals.given_up, totals.replaced.len()), (60, 0));
-}
-
-#[test]
-fn bad_records_between_successes_replace_no_child() {
-    for concurrency in [1, 2, 16] {
-        let totals = simulate(steady(concurrency, 1_000, 200), |_, record, _| {
-            record % 100 == 0
-        });
-        assert_eq!((totals.given_up, totals.replaced.len()), (10, 0));
-    }
-}
-
-#[test]
-fn few_bad_records_beside_successes_replace_no_child() {
-    let (mut balancer, mut streak, start) = (Balancer::default(), None, Instant::now());
-    let load = Load {
-        calls: 2,
-        concurrency: 2,
-    };
-    for call in 0..25 {
-        let (ids, now) = ([RecordId(call % 5)], start + Duration::from_secs(call));
-        assert_eq!(
-            balancer.choose(only_idle(&mut streak, now), &ids, load, now),
-            Choice::Use(0)
-        );
-        balancer.record(
-            &mut streak,
-            &ids,
-            &[Outcome::Retry { after: None }],
-            load,
-            now,
-        );
-        balancer.record(&mut None, &[RecordId(99)], &[Outcome::Done], load, now);
-    }
-}
-
-#[test]
-fn start_that_helped_has_no_backoff() {
-    // All children break every 20 s, which is sooner than a backoff would end.
-    let mut started_in = BTreeMap::new();
-    let totals = simulate(with_two_children(steady(2, 350, 200)), |child, _, time| {
-        let period = time / 20_000;
-        *started_in.entry(child).or_insert(period) < period
-    });
-    assert_eq!(totals.given_up, 0);
-    assert!(totals.replaced.len() >= 3, "{totals:?}");
-}
-
-#[test]
-fn children_that_an_outage_broke_are_replaced() {
-    for concurrency in [2, 16] {
-        let (mut broken, mut recovered_at) = (BTreeSet::new(), None);
-        simulate(
-            with_two_children(steady(concurrency, 600, 1_000)),
-            |child, _, time| {
-                if time < 7 * MINUTE {
-                    broken.insert(child);
-                } else if !broken.contains(&child) {
-                    recovered_at.get_or_insert(time);
-                }
-                broken.contains(&child)
-            },
-        );
-        assert!(
-            recovered_at.is_some_and(|time| time <= 8 * MINUTE),
-            "{recovered_at:?}"
-        );
-    }
-}
-
-#[test]
-fn false_evidence_replaces_few_children() {
-    // Each record fails on the child that gets it first.
-    // Five minutes allow two periods' replacements, and a speculative start a minute.
-    let max = 2 * MIN_REPLACEMENTS_PER_PERIOD as usize + 5;
-    for concurrency in [2, 4] {
-        let mut first = [None; 70];
-        let totals = simulate(
-            with_two_children(steady(concurrency, 70, 4_000)),
-            |child, record, _| *first[record as usize].get_or_insert(child) == child,
-        );
-        assert!(
-            (1..=max).contains(&totals.replaced.len()),
-            "{concurrency}: {totals:?}"
-        );
-    }
+    let now = start + 2 * DORMANT_AFTER;
+    balancer.record(&mut children[1], &ids, &FAILURE, 2, now);
+    assert_eq!(
+        balancer.choose(children.iter().enumerate(), &ids, now),
+        Some(1)
+    );
 }
 
 #[test]
 fn deliberate_responses_neither_start_nor_end_a_streak() {
-    let (load, now) = (
-        Load {
-            calls: 1,
-            concurrency: 1,
-        },
-        Instant::now(),
-    );
+    let (mut balancer, now) = (Balancer::default(), Instant::now());
     let outcomes = [
         Outcome::Overloaded(None, "busy".into()),
         Outcome::Postpone(Duration::ZERO),
         Outcome::DeadLetter("invalid".into()),
         Outcome::Skip,
     ];
-    for (mut streak, calls) in [(None, None), (Some(Streak::new(now, true)), Some(0))] {
-        Balancer::default().record(
-            &mut streak,
-            &[0, 1, 2, 3].map(RecordId),
-            &outcomes,
-            load,
-            now,
-        );
-        assert_eq!(streak.map(|streak| streak.calls), calls);
+    let mut child = Health::new(now);
+    for calls in [None, Some(1)] {
+        balancer.record(&mut child, &[0, 1, 2, 3].map(RecordId), &outcomes, 1, now);
+        assert_eq!(child.streak.as_ref().map(|streak| streak.calls), calls);
+        balancer.record(&mut child, &[RecordId(4)], &FAILURE, 1, now);
     }
 }
 
 #[test]
 fn healthy_part_of_a_failed_batch_is_no_evidence() {
-    let (mut balancer, mut streak, now) = (Balancer::default(), None, Instant::now());
-    let load = Load {
-        calls: 1,
-        concurrency: 4,
-    };
+    let (mut balancer, now) = (Balancer::default(), Instant::now());
+    let [mut child, mut other] = [(); 2].map(|()| Health::new(now));
     let failures = [(); 2].map(|()| Outcome::Retry { after: None });
-    balancer.record(&mut streak, &[0, 1].map(RecordId), &failures, load, now);
-    let evidence = streak.expect("a streak").evidence;
+    balancer.record(&mut child, &[0, 1].map(RecordId), &failures, 4, now);
+    let evidence = child.streak.expect("a streak").evidence;
     for (record, expected) in [(0, false), (1, true)] {
-        balancer.record(&mut None, &[RecordId(record)], &[Outcome::Done], load, now);
+        balancer.record(&mut other, &[RecordId(record)], &[Outcome::Done], 4, now);
         assert_eq!(evidence.is_set(), expected);
     }
-}
-
-/// A child takes `start_time` for its first response, and then fails a record each second. Returns the failures before its spare.
-fn failures_until_spare(
-    mut balancer: Balancer,
-    start: Instant,
-    start_time: Duration,
-) -> Option<u64> {
-    balancer.has_run_several = true;
-    let (mut streak, ids) = (Some(Streak::of_new_child(start)), [RecordId(1)]);
-    let load = Load {
-        calls: 1,
-        concurrency: 4,
-    };
-    balancer.record(
-        &mut streak,
-        &ids,
-        &[Outcome::Done],
-        load,
-        start + start_time,
-    );
-    (1..10_000).find(|second| {
-        let now = start + start_time + Duration::from_secs(*second);
-        balancer.record(
-            &mut streak,
-            &ids,
-            &[Outcome::Retry { after: None }],
-            load,
-            now,
-        );
-        balancer.choose(only_idle(&mut streak, now), &ids, load, now) != Choice::Use(0)
-    })
-}
-
-#[test]
-fn slow_start_delays_the_spare() {
-    let failures = [0, 20].map(|seconds| {
-        failures_until_spare(
-            Balancer::default(),
-            Instant::now(),
-            Duration::from_secs(seconds),
-        )
-    });
-    assert_eq!(failures, [Some(10), Some(201)]);
-}
-
-#[test]
-fn spare_that_did_not_respond_is_not_started_again() {
-    let (mut balancer, start) = (Balancer::default(), Instant::now());
-    balancer.record_failed_start(start);
-    assert_eq!(
-        failures_until_spare(balancer, start, Duration::ZERO),
-        Some(MAX_BACKOFF.as_secs())
-    );
 }
