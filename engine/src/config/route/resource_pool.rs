@@ -6,7 +6,7 @@
 //! ```text
 //!   1. an idle value that has not failed since its last success, the most recently used first
 //!   2. a new value, if there are more calls than values
-//!   3. the idle value that failed last and is not ejected, preferably one that has worked before
+//!   3. the idle value that failed last and is not ejected
 //!   4. the next value that another call returns
 //! ```
 //!
@@ -15,7 +15,7 @@
 //!
 //! A value that has been idle since before a failure becomes *dormant*. Its connection may be stale, so that a call fails or hangs,
 //! while the value that has just failed may have reconnected. So a dormant value is used only in place of a new one, or of one
-//! that is known to be broken. A value that has only ever failed may be unable to connect, so its failures make none dormant.
+//! that is known to be broken.
 
 mod selection;
 
@@ -66,7 +66,7 @@ struct State<S> {
     failing_values: usize,
     waiting_calls: usize,
     last_id: u64,
-    /// True if the last result was a failure of a value that has worked before.
+    /// True if the last result was a failure.
     is_failing: bool,
     /// The id of the value that a call took after it had waited in vain. The other calls hang, so none waits until one returns.
     fallback: Option<u64>,
@@ -76,8 +76,6 @@ struct Entry<S> {
     value: S,
     id: u64,
     used_at: Timestamp,
-    /// True once a call has not failed, even if it only skipped its record.
-    has_worked: bool,
     /// Failures since its last success.
     streak: u32,
     ejection: Option<Ejection>,
@@ -242,7 +240,6 @@ impl<S> ResourcePool<S> {
             value,
             id,
             used_at: Timestamp::ZERO,
-            has_worked: false,
             streak: 0,
             ejection: None,
             is_broken: false,
@@ -271,7 +268,6 @@ impl<S> ResourcePool<S> {
     ) {
         let now = clock.now();
         entry.used_at = now;
-        entry.has_worked |= matches!(evidence, Evidence::Success | Evidence::Nothing);
         let mut state = self.lock();
         state.is_failing &= evidence != Evidence::Success;
         match evidence {

@@ -65,20 +65,15 @@ impl<S> State<S> {
         }
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
         // After an outage, too, records succeed on another value than the one that failed them. But that ejects none.
-        let are_useless = self.failed.iter().all(|entry| {
-            let is_outlier = entry.ejection.is_some() && entry.streak >= SUBSTITUTION_STREAK;
-            (entry.is_broken && is_outlier) || !entry.has_worked
-        });
-        let substitute = self
-            .dormant
-            .iter()
-            .rposition(|entry| are_useless && entry.has_worked);
-        if let Some(entry) = substitute.and_then(|index| self.dormant.remove(index)) {
+        let is_outlier =
+            |entry: &Entry<S>| entry.ejection.is_some() && entry.streak >= SUBSTITUTION_STREAK;
+        let are_useless = are_broken && self.failed.iter().all(|entry| is_outlier(entry));
+        if let Some(entry) = are_useless.then(|| self.dormant.pop_back()).flatten() {
             return Choice::Idle(entry);
         }
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
         let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
-        let index = match self.best_usable(!avoided.is_empty(), now) {
+        let index = match self.last_usable(!avoided.is_empty(), now) {
             Some(index) => index,
             None if in_use > 0 && now < deadline && self.fallback.is_none() => return Choice::Wait,
             // Bad records may have ejected a healthy value.
@@ -110,9 +105,9 @@ impl<S> State<S> {
         self.dormant.extend(self.healthy.drain(..count));
     }
 
-    /// Returns the index of the value that failed last and is not ejected, preferably one that has worked.
+    /// Returns the index of the value that failed last and is not ejected.
     /// After an outage each value may fail once more, so taking them in turn would delay the recovery.
-    fn best_usable(&self, is_retry: bool, now: Timestamp) -> Option<usize> {
+    fn last_usable(&self, is_retry: bool, now: Timestamp) -> Option<usize> {
         let is_usable = |index: &usize| {
             let ejection = self.failed[*index]
                 .ejection
@@ -120,9 +115,7 @@ impl<S> State<S> {
             ejection
                 .is_none_or(|ejection| !is_retry && now.since(ejection.since) >= ejection.length)
         };
-        (0..self.failed.len())
-            .filter(is_usable)
-            .max_by_key(|index| self.failed[*index].has_worked)
+        (0..self.failed.len()).rfind(is_usable)
     }
 
     fn has_few_failing(&self) -> bool {
@@ -164,7 +157,7 @@ impl<S> State<S> {
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
-        self.is_failing = entry.has_worked;
+        self.is_failing = true;
         entry.streak = entry.streak.saturating_add(1);
         self.failing_values += usize::from(entry.streak == FAILING_STREAK);
         let length = entry

@@ -385,9 +385,10 @@ fn start_in_an_outage_stays_on_one_value() {
     assert_eq!(values_after_all_failed(0), HashSet::from([15]));
 }
 
+/// A value that has worked may never reconnect, while one from the outage has yet to connect.
 #[test]
-fn retry_prefers_a_value_that_has_worked() {
-    assert_eq!(values_after_all_failed(1), HashSet::from([0]));
+fn past_success_attracts_no_retry() {
+    assert_eq!(values_after_all_failed(1), HashSet::from([15]));
 }
 
 /// The value with the latest success was in use when the outage began, so it is the likeliest to stay broken.
@@ -446,22 +447,6 @@ fn few_failures_wake_no_dormant_value() {
         false
     });
     assert_eq!(failures_until_dormant, Some(10));
-}
-
-#[test]
-fn values_that_only_skipped_become_dormant() {
-    let (fixture, in_use) = Fixture::new(16, 0);
-    let (pool, clock) = (&fixture.pool, fixture.shared.clock());
-    for entry in in_use {
-        pool.put(entry, Evidence::of(&Outcome::Skip), [], clock);
-    }
-    fixture.advance(2 * DORMANT_AFTER);
-    assert!(fixture.try_fail(0));
-    assert_eq!(
-        pool.take(&[fixture.record(0)], clock)
-            .map(|entry| entry.value),
-        Ok(15)
-    );
 }
 
 #[test]
