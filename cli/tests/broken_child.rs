@@ -4,20 +4,21 @@ use tempfile::TempDir;
 
 use crate::common::{Run, count_events};
 
-/// Runs 40 records. The first child responds with `first`, and all others with `others`. Each logs its start and the end of its input.
-fn start(first: &str, others: &str, options: &str) -> (Run, TempDir) {
+/// The first child responds with `first`, and all others with `others`, after running `work`. Each logs its start and the end of its input.
+fn start(first: &str, (others, work): (&str, &str), options: &str) -> (Run, TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let handler = format!(
         r#"exec:cd {}; echo start >> log; word={others}; mkdir first 2>&- && word={first}
         while read -r line; do
+            [ $word = {first} ] || {work}
             case "$line" in
                 '['*) printf '%s\n' "$line" | sed "s/{{[^}}]*}}/\"$word\"/g";;
                 *) echo $word;;
             esac
-        done; echo end >> log"#,
+        done; echo end >> log; : > ended"#,
         folder.path().display()
     );
-    let options = format!("--records 40 --dead-letter dead {options}");
+    let options = format!("--dead-letter dead {options}");
     (Run::with_args(&["--handler", &handler], &options), folder)
 }
 
@@ -26,24 +27,41 @@ fn log(folder: &TempDir) -> String {
 }
 
 #[test]
-fn broken_child_costs_no_record() {
+fn broken_child_is_replaced() {
+    // The backlog lasts until then.
+    let others = ("ok", "[ -e ended ] || sleep 0.5");
     let runs = [
-        "--generate 40,40,1 --concurrency 4",
-        "--generate 40,40,1 --concurrency 2",
-        "--generate 40,40,1 --concurrency 2 --batch 4",
-        "--generate 40,40,1 --concurrency 2 --circuit 50%/20",
-    ];
-    for (run, _folder) in runs.map(|traffic| start("retry", "ok", traffic)) {
-        let (_, events) = run.success();
-        assert_eq!(count_events(&events, "done"), 40);
-        assert!(count_events(&events, "failed") > 0);
+        "--concurrency 2",
+        "--concurrency 4",
+        "--concurrency 2 --batch 2",
+    ]
+    .map(|pool| {
+        let options = "--generate 400,400,1 --records 400 --retry 1ms,1,1ms,1000000 --circuit off";
+        start("retry", others, &format!("{options} {pool}"))
+    });
+    for ((run, folder), starts) in runs.into_iter().zip([3, 5, 3]) {
+        assert_eq!(count_events(&run.success().1, "done"), 400);
+        assert_eq!(log(&folder).matches("start").count(), starts);
     }
+}
+
+#[test]
+fn broken_child_does_not_hold_the_breaker_open() {
+    let options = "--generate 40,40,1 --records 40 --concurrency 8 --circuit 50%/20";
+    let (run, _folder) = start("retry", ("ok", "sleep 0.5"), options);
+    let (_, events) = run.success();
+    assert_eq!(count_events(&events, "done"), 40);
+    assert!(count_events(&events, "failed") > 0);
 }
 
 #[test]
 fn only_child_is_kept() {
     for traffic in ["--generate 40,40,1 --concurrency 1", "--generate 40,1,1"] {
-        let (run, folder) = start("retry", "ok", &format!("{traffic} --retry 20ms,1,1s,5"));
+        let (run, folder) = start(
+            "retry",
+            ("ok", "true"),
+            &format!("{traffic} --records 40 --retry 20ms,1,1s,5"),
+        );
         assert_eq!(count_events(&run.success().1, "dead"), 40);
         assert_eq!(log(&folder), "start\nend\n");
     }
@@ -53,8 +71,8 @@ fn only_child_is_kept() {
 fn outage_starts_no_child() {
     let (run, folder) = start(
         "retry",
-        "retry",
-        "--generate 40,40,1 --concurrency 2 --retry 20ms,2,1s,5",
+        ("retry", "true"),
+        "--generate 40,40,1 --records 40 --concurrency 2 --retry 20ms,2,1s,5",
     );
     assert_eq!(count_events(&run.success().1, "dead"), 40);
     assert_eq!(log(&folder).matches("start").count(), 2);

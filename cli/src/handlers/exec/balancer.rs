@@ -1,19 +1,14 @@
 //! Chooses the child for each call, and finds children that are broken but keep responding. It has no I/O and no clock.
 //!
-//! A broken child, a bad record and an outage give the same errors, and a restart may cost a child expensive state. So a child that has
-//! failed is only used last, until there is evidence against it:
+//! A broken child, a bad record and an outage give the same errors. So a call takes the most recently used child, as in a plain pool,
+//! unless that keeps failing while another works. Its next call may be the one that reconnects, while the connections of idle children may be stale.
+//!
+//! A restart may cost a child expensive state, and in an outage its successor may wait for the dependency. So it needs evidence:
 //!
 //! ```text
 //!   healthy --fails--> failing --a record that it failed succeeds on another--> on trial --keeps failing--> replaced
 //!      ^------------------'-------------------- succeeds ---------------------------'
 //! ```
-//!
-//! No child is started or ended without that evidence. In an outage a new child may wait for the dependency or for a lock, and so hold
-//! the circuit breaker's probe.
-//!
-//! A child that has been idle since before a failure becomes *dormant*, and does not count as working. Its connections may be stale, so
-//! that a call fails or hangs, while the child that has just failed may have reconnected. A child that has only ever failed may be unable to
-//! connect, so its failures make none dormant.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -38,16 +33,15 @@ const STARTS_TO_RECONNECT: u32 = 3;
 const REPLACEMENT_PERIOD: Duration = Duration::from_secs(300);
 const MIN_REPLACEMENTS_PER_PERIOD: u32 = 4;
 
-/// The idle time after which a failure makes a child dormant. Under load, children are idle only for moments, and must not be skipped.
+/// The idle time after which a child's past calls show nothing. Under load, children are idle only for moments.
 const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
 /// What a child's calls have shown.
 #[derive(Debug)]
 pub(super) struct Health {
-    /// When its last call ended, or when it started.
+    /// When it started, or when a call last began or ended.
     used_at: Instant,
-    /// True once a call has not failed, even if it only skipped its record.
-    has_worked: bool,
+    has_responded: bool,
     streak: Option<Streak>,
 }
 
@@ -55,13 +49,33 @@ impl Health {
     pub(super) fn new(started_at: Instant) -> Self {
         Self {
             used_at: started_at,
-            has_worked: false,
+            has_responded: false,
             streak: None,
         }
     }
 
-    fn is_new(&self) -> bool {
-        !self.has_worked && self.streak.is_none()
+    /// A dormant child's streak may be from an earlier outage. Only while its records await their retries does the trial continue, with new counts.
+    pub(super) fn begin_call(&mut self, now: Instant) {
+        if self.is_dormant(now) {
+            self.streak.take_if(|streak| !streak.evidence.has_records());
+            if let Some(streak) = &mut self.streak {
+                streak.recent = None;
+            }
+        }
+        self.used_at = now;
+    }
+
+    fn is_dormant(&self, now: Instant) -> bool {
+        now > self.used_at + DORMANT_AFTER
+    }
+
+    fn recent_failures(&self) -> Option<&RecentFailures> {
+        self.streak.as_ref()?.recent.as_ref()
+    }
+
+    fn is_broken(&self) -> bool {
+        self.recent_failures()
+            .is_some_and(|recent| recent.trial_calls > 0 && recent.calls >= BROKEN_CALLS)
     }
 }
 
@@ -69,21 +83,17 @@ impl Health {
 #[derive(Debug, Default)]
 struct Streak {
     evidence: Evidence,
-    calls: u32,
-    trial: Option<Trial>,
+    on_trial_since: Option<Instant>,
+    recent: Option<RecentFailures>,
 }
 
-impl Streak {
-    fn is_broken(&self) -> bool {
-        self.trial.is_some() && self.calls >= BROKEN_CALLS
-    }
-}
-
-/// The calls of a streak since there is evidence.
+/// The calls of a streak since its child was last dormant.
 #[derive(Debug)]
-struct Trial {
-    since: Instant,
+struct RecentFailures {
+    first_at: Instant,
     calls: u32,
+    /// Those since there is evidence, and since another child has begun a call that succeeded. An outage thus adds none.
+    trial_calls: u32,
 }
 
 /// A flag that a streak shares with its records. It is set when those of one call have succeeded. Relaxed: the balancer's lock orders all accesses.
@@ -93,6 +103,11 @@ struct Evidence(Arc<AtomicBool>);
 impl Evidence {
     fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if a record has had no call since it failed in this streak.
+    fn has_records(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     fn is_set(&self) -> bool {
@@ -121,62 +136,37 @@ pub(super) struct Balancer {
     /// The call in which each record last failed. An attempt number can't identify a retry, since not all failures count.
     failed: RecordMap<Arc<FailedCall>>,
     replacements: TokenBucket,
-    /// When a child that has worked last failed.
-    failed_at: Option<Instant>,
-    /// True if that was the last result.
-    is_failing: bool,
+    /// When the latest call that has succeeded began.
+    worked_at: Option<Instant>,
     /// The shortest time from a child's start to its first response.
     start_time: Option<Duration>,
 }
 
 impl Balancer {
-    /// Returns the index of the child for these records, unless none is idle. `idle` begins with the least recently used.
+    /// Returns the index of the child for these records, unless none is idle. `idle` begins with the most recently used.
     pub(super) fn choose<'h>(
         &self,
-        idle: impl Iterator<Item = (usize, &'h Health)>,
+        mut idle: impl Iterator<Item = (usize, &'h Health)>,
         records: &[RecordId],
         now: Instant,
     ) -> Option<usize> {
-        let failures = records.iter().filter_map(|id| self.failed.get(*id));
-        let is_retry = failures.clone().next().is_some();
-        let records_failed_at = failures.filter_map(|call| call.at).max();
-        // Each is the most recently used of its kind, and one that has worked comes first.
-        // After an outage each child may fail once more, so taking them in turn would delay the recovery.
-        let (mut healthy, mut failing, mut dormant, mut substitute) = (None, None, None, None);
-        let mut are_useless = true;
-        for (index, child) in idle {
-            if self.is_dormant(child, records_failed_at, now) {
-                dormant = Some(index);
-                substitute = child.has_worked.then_some(index).or(substitute);
-            } else if let Some(streak) = &child.streak {
-                // A child that has just failed may have reconnected, while those that were used before it have yet to.
-                if !is_retry && child.has_worked && streak.calls < CALLS_TO_RECONNECT {
-                    healthy = healthy.and(Some(index));
-                }
-                failing = failing.max(Some((child.has_worked, index)));
-                are_useless &= streak.is_broken() || !child.has_worked;
-            } else {
-                healthy = Some(index);
-            }
-        }
-        healthy
-            .or(substitute.filter(|_| are_useless))
-            .or(failing.map(|(_, index)| index))
-            .or(dormant)
-    }
-
-    fn is_dormant(&self, child: &Health, records_failed_at: Option<Instant>, now: Instant) -> bool {
-        let Some(failed_at) = self.failed_at.filter(|at| *at > child.used_at) else {
-            return false;
+        let (last, child) = idle.next()?;
+        let Some(recent) = child.recent_failures() else {
+            return Some(last);
         };
-        let is_long_idle =
-            child.used_at + DORMANT_AFTER < if self.is_failing { now } else { failed_at };
-        match &child.streak {
-            // With a short backoff, a record would otherwise use up its attempts on children that were in use until a moment ago.
-            None => is_long_idle || Some(child.used_at) < records_failed_at,
-            // A child that has failed on trial is no substitute for another.
-            Some(streak) => is_long_idle && streak.trial.is_none(),
-        }
+        let failures = records.iter().filter_map(|id| self.failed.get(*id));
+        let failed_at = failures.filter_map(|call| call.at).max();
+        let is_better = |other: &Health| {
+            if child.is_broken() {
+                return !other.is_broken();
+            }
+            // With a short backoff, a retry would otherwise use up its attempts on children that were in use until a moment ago.
+            let is_due =
+                failed_at.map_or(recent.calls >= CALLS_TO_RECONNECT, |at| other.used_at > at);
+            is_due && other.streak.is_none() && !other.is_dormant(now)
+        };
+        let better = idle.find(|(_, other)| is_better(other));
+        Some(better.map_or(last, |(index, _)| index))
     }
 
     /// Records the outcomes of a child's call. Returns true if the child is to be replaced.
@@ -188,11 +178,11 @@ impl Balancer {
         concurrency: u32,
         now: Instant,
     ) -> bool {
-        if child.is_new() {
-            let time = now - child.used_at;
+        let began_at = std::mem::replace(&mut child.used_at, now);
+        if !std::mem::replace(&mut child.has_responded, true) {
+            let time = now - began_at;
             self.start_time = Some(self.start_time.map_or(time, |min| min.min(time)));
         }
-        child.used_at = now;
         let (mut has_succeeded, mut failed) = (false, Vec::new());
         for (id, outcome) in records.iter().zip(outcomes) {
             if matches!(outcome, Outcome::Done | Outcome::Send(_)) {
@@ -205,21 +195,18 @@ impl Balancer {
             }
         }
         if has_succeeded {
-            (child.streak, self.is_failing) = (None, false);
+            (child.streak, self.worked_at) = (None, self.worked_at.max(Some(began_at)));
         }
         if has_succeeded || failed.is_empty() {
-            child.has_worked = true;
             self.record_without_streak(&failed);
             return false;
         }
-        self.is_failing = child.has_worked;
-        if child.has_worked {
-            self.failed_at = Some(now);
-        }
         let streak = child.streak.get_or_insert_default();
-        self.extend(streak, &failed, now);
+        let has_failed_trial = self.extend(streak, &failed, now);
         let max = concurrency.max(MIN_REPLACEMENTS_PER_PERIOD);
-        self.has_failed_trial(streak, now) && self.replacements.take(max, REPLACEMENT_PERIOD, now)
+        has_failed_trial
+            && child.is_broken()
+            && self.replacements.take(max, REPLACEMENT_PERIOD, now)
     }
 
     /// Records failures that count against no child, because it has ended or has handled the rest of the batch.
@@ -229,7 +216,8 @@ impl Balancer {
         }
     }
 
-    fn extend(&mut self, streak: &mut Streak, failed: &[RecordId], now: Instant) {
+    /// Adds a failed call to a streak. Returns true if its trial is over.
+    fn extend(&mut self, streak: &mut Streak, failed: &[RecordId], now: Instant) -> bool {
         let call = Arc::new(FailedCall {
             at: Some(now),
             evidence: streak.evidence.clone(),
@@ -238,21 +226,20 @@ impl Balancer {
         for id in failed {
             self.failed.insert(*id, Arc::clone(&call));
         }
-        streak.calls = streak.calls.saturating_add(1);
-        if streak.evidence.is_set() {
-            let trial = streak.trial.get_or_insert(Trial {
-                since: now,
-                calls: 0,
-            });
-            trial.calls = trial.calls.saturating_add(1);
+        let recent = streak.recent.get_or_insert(RecentFailures {
+            first_at: now,
+            calls: 0,
+            trial_calls: 0,
+        });
+        recent.calls = recent.calls.saturating_add(1);
+        if !streak.evidence.is_set() {
+            return false;
         }
-    }
-
-    fn has_failed_trial(&self, streak: &Streak, now: Instant) -> bool {
+        let other_works = self.worked_at >= Some(recent.first_at);
+        recent.trial_calls = recent.trial_calls.saturating_add(other_works.into());
         let min_time = self.start_time.unwrap_or_default() * STARTS_TO_RECONNECT;
-        let is_over =
-            |trial: &Trial| trial.calls >= CALLS_TO_RECONNECT && now - trial.since >= min_time;
-        streak.is_broken() && streak.trial.as_ref().is_some_and(is_over)
+        let since = *streak.on_trial_since.get_or_insert(now);
+        recent.trial_calls >= CALLS_TO_RECONNECT && now - since >= min_time
     }
 }
 

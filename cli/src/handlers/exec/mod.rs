@@ -244,13 +244,17 @@ impl ChildPool {
 
     fn take_slot(&self, records: &[RecordId]) -> WorkerSlot {
         let mut free_slots = lock(&self.free_slots);
-        let slots = free_slots.iter().enumerate();
+        let (slots, now) = (free_slots.iter().enumerate().rev(), Instant::now());
         let idle = slots.filter_map(|(index, slot)| Some((index, &slot.child.as_ref()?.health)));
-        let slot = match lock(&self.balancer).choose(idle, records, Instant::now()) {
+        let slot = match lock(&self.balancer).choose(idle, records, now) {
             Some(index) => free_slots.remove(index),
             None => free_slots.pop_back(),
         };
-        slot.unwrap_or_default()
+        let mut slot = slot.unwrap_or_default();
+        if let Some(child) = &mut slot.child {
+            child.health.begin_call(now);
+        }
+        slot
     }
 
     /// Reports a call to the balancer. Returns true if the slot's child is to be replaced.

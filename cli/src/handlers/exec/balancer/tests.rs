@@ -83,15 +83,16 @@ fn simulate_with(
             time = start;
             let count = due.range(..(time + 1, 0)).take(traffic.batch).count();
             let ids = Vec::from_iter((0..count).filter_map(|_| Some(RecordId(due.pop_first()?.1))));
-            let children = idle.iter().map(|(_, health)| health).enumerate();
+            let children = idle.iter().map(|(_, health)| health).enumerate().rev();
             let index = match policy {
                 Policy::Balancer => balancer.choose(children, &ids, at(time)),
                 Policy::Lifo => idle.len().checked_sub(1),
             };
-            let (child, health) = index.map(|index| idle.remove(index)).unwrap_or_else(|| {
+            let (child, mut health) = index.map(|index| idle.remove(index)).unwrap_or_else(|| {
                 totals.starts += 1;
                 (totals.starts, Health::new(at(time)))
             });
+            health.begin_call(at(time));
             let outcomes = Vec::from_iter(ids.iter().map(|id| {
                 if fails(child, id.0, time) {
                     Outcome::Retry { after: None }
@@ -318,6 +319,7 @@ fn bad_records_start_and_end_no_child() {
     }
 }
 
+const MOMENT: Duration = Duration::from_millis(1);
 const FAILURE: [Outcome; 1] = [Outcome::Retry { after: None }];
 
 /// Returns a child that has succeeded once, at `ready_at`.
@@ -335,7 +337,8 @@ fn replacements(start_time: Duration) -> Vec<u64> {
     let is_replaced = |time: &u64| {
         let (ids, now) = ([RecordId(*time)], ready_at + Duration::from_millis(*time));
         let is_replaced = balancer.record(&mut broken, &ids, &FAILURE, 2, now);
-        balancer.record(&mut other, &ids, &[Outcome::Done], 2, now);
+        other.begin_call(now);
+        balancer.record(&mut other, &ids, &[Outcome::Done], 2, now + MOMENT);
         if is_replaced {
             broken.streak = None;
         }
@@ -356,16 +359,60 @@ fn replacements_are_limited() {
     assert_eq!(count, 2 * MIN_REPLACEMENTS_PER_PERIOD as usize - 1);
 }
 
-#[test]
-fn child_may_reconnect_after_an_outage() {
-    let (mut balancer, now) = (Balancer::default(), Instant::now());
-    let [mut first, mut second] = [(); 2].map(|()| working_child(&mut balancer, now, now));
+/// Returns a child that has failed 20 records, and another that has then handled the first of them.
+fn after_an_outage(balancer: &mut Balancer, now: Instant) -> [Health; 2] {
+    let [mut failing, mut other] = [(); 2].map(|()| working_child(balancer, now, now));
     for record in 1..=20 {
-        assert!(!balancer.record(&mut second, &[RecordId(record)], &FAILURE, 2, now));
+        assert!(!balancer.record(&mut failing, &[RecordId(record)], &FAILURE, 2, now));
     }
-    balancer.record(&mut first, &[RecordId(1)], &[Outcome::Done], 2, now);
-    let replaced = [(); 3].map(|()| balancer.record(&mut second, &[RecordId(2)], &FAILURE, 2, now));
-    assert_eq!(replaced, [false, false, true]);
+    balancer.record(&mut other, &[RecordId(1)], &[Outcome::Done], 2, now);
+    [failing, other]
+}
+
+#[test]
+fn trial_needs_successes_and_a_current_streak() {
+    let cases = [
+        (MOMENT, true, Some(3)),
+        (DORMANT_AFTER, true, Some(10)),
+        (DORMANT_AFTER, false, None),
+    ];
+    for (pause, other_succeeds, expected) in cases {
+        let (mut balancer, start) = (Balancer::default(), Instant::now());
+        let [mut failing, mut other] = after_an_outage(&mut balancer, start);
+        let calls = (1..100).find(|call| {
+            let now = start + pause + *call * MOMENT;
+            if other_succeeds {
+                other.begin_call(now);
+                balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], 2, now);
+            }
+            failing.begin_call(now);
+            balancer.record(&mut failing, &[RecordId(99)], &FAILURE, 2, now)
+        });
+        assert_eq!(calls, expected, "{pause:?}, {other_succeeds}");
+    }
+}
+
+#[test]
+fn streak_ends_with_its_records() {
+    let (mut balancer, now) = (Balancer::default(), Instant::now());
+    let [mut idle, mut other] = after_an_outage(&mut balancer, now);
+    for record in 2..=20 {
+        balancer.record(&mut other, &[RecordId(record)], &[Outcome::Done], 2, now);
+    }
+    idle.begin_call(now + 2 * DORMANT_AFTER);
+    assert!(idle.streak.is_none());
+}
+
+/// A child that has worked may never reconnect, while one from the outage has yet to connect.
+#[test]
+fn past_success_attracts_no_retry() {
+    let (mut balancer, now, ids) = (Balancer::default(), Instant::now(), [RecordId(1)]);
+    let mut children = [working_child(&mut balancer, now, now), Health::new(now)];
+    for child in &mut children {
+        balancer.record(child, &ids, &FAILURE, 2, now);
+    }
+    let idle = children.iter().enumerate().rev();
+    assert_eq!(balancer.choose(idle, &ids, now), Some(1));
 }
 
 #[test]
@@ -373,29 +420,17 @@ fn few_failures_wake_no_dormant_child() {
     let (mut balancer, start) = (Balancer::default(), Instant::now());
     let [dormant, mut flaky, mut other] =
         [(); 3].map(|()| working_child(&mut balancer, start, start));
-    let now = start + 2 * DORMANT_AFTER;
     let failures_until_dormant = (1..100).find(|call| {
-        let ids = [RecordId(*call)];
+        let (ids, now) = (
+            [RecordId(*call)],
+            start + 2 * DORMANT_AFTER + Duration::from_millis(10 * call),
+        );
         balancer.record(&mut flaky, &ids, &FAILURE, 3, now);
-        balancer.record(&mut other, &ids, &[Outcome::Done], 3, now);
-        balancer.choose([&dormant, &flaky].into_iter().enumerate(), &ids, now) == Some(0)
+        other.begin_call(now);
+        balancer.record(&mut other, &ids, &[Outcome::Done], 3, now + MOMENT);
+        balancer.choose([&flaky, &dormant].into_iter().enumerate(), &ids, now) == Some(1)
     });
     assert_eq!(failures_until_dormant, Some(10));
-}
-
-#[test]
-fn children_that_only_skipped_become_dormant() {
-    let (mut balancer, start, ids) = (Balancer::default(), Instant::now(), [RecordId(1)]);
-    let mut children = [(); 2].map(|()| Health::new(start));
-    for child in &mut children {
-        balancer.record(child, &[RecordId(0)], &[Outcome::Skip], 2, start);
-    }
-    let now = start + 2 * DORMANT_AFTER;
-    balancer.record(&mut children[1], &ids, &FAILURE, 2, now);
-    assert_eq!(
-        balancer.choose(children.iter().enumerate(), &ids, now),
-        Some(1)
-    );
 }
 
 #[test]
@@ -410,7 +445,7 @@ fn deliberate_responses_neither_start_nor_end_a_streak() {
     let mut child = Health::new(now);
     for calls in [None, Some(1)] {
         balancer.record(&mut child, &[0, 1, 2, 3].map(RecordId), &outcomes, 1, now);
-        assert_eq!(child.streak.as_ref().map(|streak| streak.calls), calls);
+        assert_eq!(child.recent_failures().map(|recent| recent.calls), calls);
         balancer.record(&mut child, &[RecordId(4)], &FAILURE, 1, now);
     }
 }
