@@ -54,17 +54,6 @@ impl Health {
         }
     }
 
-    /// A dormant child's streak may be from an earlier outage. Only while its records await their retries does the trial continue, with new counts.
-    pub(super) fn begin_call(&mut self, now: Instant) {
-        if self.is_dormant(now) {
-            self.streak.take_if(|streak| !streak.evidence.has_records());
-            if let Some(streak) = &mut self.streak {
-                streak.recent = None;
-            }
-        }
-        self.used_at = now;
-    }
-
     fn is_dormant(&self, now: Instant) -> bool {
         now > self.used_at + DORMANT_AFTER
     }
@@ -91,8 +80,9 @@ struct Streak {
 #[derive(Debug)]
 struct RecentFailures {
     first_at: Instant,
+    last_at: Instant,
     calls: u32,
-    /// Those since there is evidence, and since another child has begun a call that succeeded. An outage thus adds none.
+    /// Those since there is evidence, and since another child has begun a call that succeeded.
     trial_calls: u32,
 }
 
@@ -103,11 +93,6 @@ struct Evidence(Arc<AtomicBool>);
 impl Evidence {
     fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns true if a record has had no call since it failed in this streak.
-    fn has_records(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
     }
 
     fn is_set(&self) -> bool {
@@ -129,6 +114,10 @@ impl FailedCall {
             self.evidence.set();
         }
     }
+
+    fn belongs_to(&self, streak: &Streak) -> bool {
+        Arc::ptr_eq(&self.evidence.0, &streak.evidence.0)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -136,8 +125,9 @@ pub(super) struct Balancer {
     /// The call in which each record last failed. An attempt number can't identify a retry, since not all failures count.
     failed: RecordMap<Arc<FailedCall>>,
     replacements: TokenBucket,
-    /// When the latest call that has succeeded began.
-    worked_at: Option<Instant>,
+    /// The latest begin and end of a call that has succeeded.
+    success_began_at: Option<Instant>,
+    succeeded_at: Option<Instant>,
     /// The shortest time from a child's start to its first response.
     start_time: Option<Duration>,
 }
@@ -169,6 +159,21 @@ impl Balancer {
         Some(better.map_or(last, |(index, _)| index))
     }
 
+    /// A dormant child's streak may be from an earlier outage. So only a retry of one of its records continues it, with new counts.
+    pub(super) fn begin_call(&self, child: &mut Health, records: &[RecordId], now: Instant) {
+        if child.is_dormant(now) {
+            let mut failures = records.iter().filter_map(|id| self.failed.get(*id));
+            let streak = child.streak.take();
+            child.streak = streak
+                .filter(|streak| failures.any(|call| call.belongs_to(streak)))
+                .map(|streak| Streak {
+                    recent: None,
+                    ..streak
+                });
+        }
+        child.used_at = now;
+    }
+
     /// Records the outcomes of a child's call. Returns true if the child is to be replaced.
     pub(super) fn record(
         &mut self,
@@ -195,7 +200,8 @@ impl Balancer {
             }
         }
         if has_succeeded {
-            (child.streak, self.worked_at) = (None, self.worked_at.max(Some(began_at)));
+            (child.streak, self.succeeded_at) = (None, Some(now));
+            self.success_began_at = self.success_began_at.max(Some(began_at));
         }
         if has_succeeded || failed.is_empty() {
             self.record_without_streak(&failed);
@@ -228,18 +234,22 @@ impl Balancer {
         }
         let recent = streak.recent.get_or_insert(RecentFailures {
             first_at: now,
+            last_at: now,
             calls: 0,
             trial_calls: 0,
         });
         recent.calls = recent.calls.saturating_add(1);
+        let previous_at = std::mem::replace(&mut recent.last_at, now);
         if !streak.evidence.is_set() {
             return false;
         }
-        let other_works = self.worked_at >= Some(recent.first_at);
-        recent.trial_calls = recent.trial_calls.saturating_add(other_works.into());
+        let other_has_worked = self.success_began_at >= Some(recent.first_at);
+        recent.trial_calls = recent.trial_calls.saturating_add(other_has_worked.into());
         let min_time = self.start_time.unwrap_or_default() * STARTS_TO_RECONNECT;
         let since = *streak.on_trial_since.get_or_insert(now);
-        recent.trial_calls >= CALLS_TO_RECONNECT && now - since >= min_time
+        // An outage may have returned meanwhile.
+        let other_still_works = self.succeeded_at >= Some(previous_at);
+        recent.trial_calls >= CALLS_TO_RECONNECT && now - since >= min_time && other_still_works
     }
 }
 

@@ -246,13 +246,14 @@ impl ChildPool {
         let mut free_slots = lock(&self.free_slots);
         let (slots, now) = (free_slots.iter().enumerate().rev(), Instant::now());
         let idle = slots.filter_map(|(index, slot)| Some((index, &slot.child.as_ref()?.health)));
-        let slot = match lock(&self.balancer).choose(idle, records, now) {
+        let balancer = lock(&self.balancer);
+        let slot = match balancer.choose(idle, records, now) {
             Some(index) => free_slots.remove(index),
             None => free_slots.pop_back(),
         };
         let mut slot = slot.unwrap_or_default();
         if let Some(child) = &mut slot.child {
-            child.health.begin_call(now);
+            balancer.begin_call(&mut child.health, records, now);
         }
         slot
     }

@@ -92,7 +92,7 @@ fn simulate_with(
                 totals.starts += 1;
                 (totals.starts, Health::new(at(time)))
             });
-            health.begin_call(at(time));
+            balancer.begin_call(&mut health, &ids, at(time));
             let outcomes = Vec::from_iter(ids.iter().map(|id| {
                 if fails(child, id.0, time) {
                     Outcome::Retry { after: None }
@@ -275,6 +275,11 @@ fn with_broken_child(policy: Policy, traffic: Traffic, first: u64) -> (Totals, O
 #[test]
 fn broken_child_costs_no_record_while_calls_overlap() {
     let backlogs = all_traffic().filter(|traffic| traffic.concurrency > 1 && traffic.gap == 0);
+    // A backlog of few calls can be used up before the trial is over.
+    let backlogs = backlogs.map(|traffic| Traffic {
+        records: traffic.records * traffic.batch as u64,
+        ..traffic
+    });
     let steady = [(2, 70), (16, 20), (16, 70), (200, 5)]
         .map(|(concurrency, gap)| steady(concurrency, 2_000, gap));
     for traffic in backlogs.chain(steady).chain([after_a_burst(70)]) {
@@ -337,7 +342,7 @@ fn replacements(start_time: Duration) -> Vec<u64> {
     let is_replaced = |time: &u64| {
         let (ids, now) = ([RecordId(*time)], ready_at + Duration::from_millis(*time));
         let is_replaced = balancer.record(&mut broken, &ids, &FAILURE, 2, now);
-        other.begin_call(now);
+        balancer.begin_call(&mut other, &[], now);
         balancer.record(&mut other, &ids, &[Outcome::Done], 2, now + MOMENT);
         if is_replaced {
             broken.streak = None;
@@ -369,38 +374,31 @@ fn after_an_outage(balancer: &mut Balancer, now: Instant) -> [Health; 2] {
     [failing, other]
 }
 
-#[test]
-fn trial_needs_successes_and_a_current_streak() {
-    let cases = [
-        (MOMENT, true, Some(3)),
-        (DORMANT_AFTER, true, Some(10)),
-        (DORMANT_AFTER, false, None),
-    ];
-    for (pause, other_succeeds, expected) in cases {
-        let (mut balancer, start) = (Balancer::default(), Instant::now());
-        let [mut failing, mut other] = after_an_outage(&mut balancer, start);
-        let calls = (1..100).find(|call| {
-            let now = start + pause + *call * MOMENT;
-            if other_succeeds {
-                other.begin_call(now);
-                balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], 2, now);
-            }
-            failing.begin_call(now);
-            balancer.record(&mut failing, &[RecordId(99)], &FAILURE, 2, now)
-        });
-        assert_eq!(calls, expected, "{pause:?}, {other_succeeds}");
-    }
+/// After an outage and a pause, the child keeps failing `record`, while another succeeds `successes` times. Returns its calls until it is replaced.
+fn calls_until_replaced(pause: Duration, record: u64, successes: u32) -> Option<u32> {
+    let (mut balancer, start, ids) = (Balancer::default(), Instant::now(), [RecordId(record)]);
+    let [mut failing, mut other] = after_an_outage(&mut balancer, start);
+    (1..100).find(|call| {
+        let now = start + pause + 2 * *call * MOMENT;
+        if *call <= successes {
+            balancer.begin_call(&mut other, &[], now);
+            balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], 2, now);
+        }
+        balancer.begin_call(&mut failing, &ids, now);
+        balancer.record(&mut failing, &ids, &FAILURE, 2, now + MOMENT)
+    })
 }
 
 #[test]
-fn streak_ends_with_its_records() {
-    let (mut balancer, now) = (Balancer::default(), Instant::now());
-    let [mut idle, mut other] = after_an_outage(&mut balancer, now);
-    for record in 2..=20 {
-        balancer.record(&mut other, &[RecordId(record)], &[Outcome::Done], 2, now);
-    }
-    idle.begin_call(now + 2 * DORMANT_AFTER);
-    assert!(idle.streak.is_none());
+fn outage_that_returns_ends_no_child() {
+    let calls = [1, 2, 3].map(|successes| calls_until_replaced(MOMENT, 2, successes));
+    assert_eq!(calls, [None, None, Some(3)]);
+}
+
+#[test]
+fn only_its_own_records_continue_a_dormant_streak() {
+    let calls = [2, 99].map(|record| calls_until_replaced(DORMANT_AFTER, record, u32::MAX));
+    assert_eq!(calls, [Some(10), None]);
 }
 
 /// A child that has worked may never reconnect, while one from the outage has yet to connect.
@@ -426,7 +424,7 @@ fn few_failures_wake_no_dormant_child() {
             start + 2 * DORMANT_AFTER + Duration::from_millis(10 * call),
         );
         balancer.record(&mut flaky, &ids, &FAILURE, 3, now);
-        other.begin_call(now);
+        balancer.begin_call(&mut other, &[], now);
         balancer.record(&mut other, &ids, &[Outcome::Done], 3, now + MOMENT);
         balancer.choose([&flaky, &dormant].into_iter().enumerate(), &ids, now) == Some(1)
     });
