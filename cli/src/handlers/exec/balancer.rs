@@ -79,11 +79,13 @@ struct Streak {
 /// The calls of a streak since its child was last dormant.
 #[derive(Debug)]
 struct RecentFailures {
-    first_at: Instant,
-    last_at: Instant,
     calls: u32,
-    /// Those since there is evidence, and since another child has begun a call that succeeded.
+    last_at: Instant,
     trial_calls: u32,
+    /// A success that began earlier makes no further trial call.
+    checked_at: Instant,
+    /// True if the child has failed during a success on another, which ended before the current call. No outage explains that.
+    follows_success: bool,
 }
 
 /// A flag that a streak shares with its records. It is set when those of one call have succeeded. Relaxed: the balancer's lock orders all accesses.
@@ -125,9 +127,8 @@ pub(super) struct Balancer {
     /// The call in which each record last failed. An attempt number can't identify a retry, since not all failures count.
     failed: RecordMap<Arc<FailedCall>>,
     replacements: TokenBucket,
-    /// The latest begin and end of a call that has succeeded.
+    /// When the latest call that has succeeded began.
     success_began_at: Option<Instant>,
-    succeeded_at: Option<Instant>,
     /// The shortest time from a child's start to its first response.
     start_time: Option<Duration>,
 }
@@ -171,6 +172,13 @@ impl Balancer {
                     ..streak
                 });
         }
+        if let Some(recent) = child.streak.as_mut().and_then(|it| it.recent.as_mut()) {
+            if self.success_began_at > Some(recent.last_at) {
+                // The child was idle then, perhaps between two outages.
+                recent.checked_at = now;
+            }
+            recent.follows_success = self.success_began_at >= Some(recent.checked_at);
+        }
         child.used_at = now;
     }
 
@@ -200,7 +208,7 @@ impl Balancer {
             }
         }
         if has_succeeded {
-            (child.streak, self.succeeded_at) = (None, Some(now));
+            child.streak = None;
             self.success_began_at = self.success_began_at.max(Some(began_at));
         }
         if has_succeeded || failed.is_empty() {
@@ -233,23 +241,20 @@ impl Balancer {
             self.failed.insert(*id, Arc::clone(&call));
         }
         let recent = streak.recent.get_or_insert(RecentFailures {
-            first_at: now,
-            last_at: now,
             calls: 0,
+            last_at: now,
             trial_calls: 0,
+            checked_at: now,
+            follows_success: false,
         });
-        recent.calls = recent.calls.saturating_add(1);
-        let previous_at = std::mem::replace(&mut recent.last_at, now);
-        if !streak.evidence.is_set() {
+        (recent.calls, recent.last_at) = (recent.calls.saturating_add(1), now);
+        if !(streak.evidence.is_set() && recent.follows_success) {
             return false;
         }
-        let other_has_worked = self.success_began_at >= Some(recent.first_at);
-        recent.trial_calls = recent.trial_calls.saturating_add(other_has_worked.into());
+        (recent.trial_calls, recent.checked_at) = (recent.trial_calls.saturating_add(1), now);
         let min_time = self.start_time.unwrap_or_default() * STARTS_TO_RECONNECT;
         let since = *streak.on_trial_since.get_or_insert(now);
-        // An outage may have returned meanwhile.
-        let other_still_works = self.succeeded_at >= Some(previous_at);
-        recent.trial_calls >= CALLS_TO_RECONNECT && now - since >= min_time && other_still_works
+        recent.trial_calls >= CALLS_TO_RECONNECT && now - since >= min_time
     }
 }
 

@@ -341,6 +341,7 @@ fn replacements(start_time: Duration) -> Vec<u64> {
     let [mut broken, mut other] = [(); 2].map(|()| working_child(&mut balancer, start, ready_at));
     let is_replaced = |time: &u64| {
         let (ids, now) = ([RecordId(*time)], ready_at + Duration::from_millis(*time));
+        balancer.begin_call(&mut broken, &ids, now);
         let is_replaced = balancer.record(&mut broken, &ids, &FAILURE, 2, now);
         balancer.begin_call(&mut other, &[], now);
         balancer.record(&mut other, &ids, &[Outcome::Done], 2, now + MOMENT);
@@ -379,20 +380,36 @@ fn calls_until_replaced(pause: Duration, record: u64, successes: u32) -> Option<
     let (mut balancer, start, ids) = (Balancer::default(), Instant::now(), [RecordId(record)]);
     let [mut failing, mut other] = after_an_outage(&mut balancer, start);
     (1..100).find(|call| {
-        let now = start + pause + 2 * *call * MOMENT;
+        let now = start + pause + *call * MOMENT;
+        balancer.begin_call(&mut failing, &ids, now);
         if *call <= successes {
             balancer.begin_call(&mut other, &[], now);
             balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], 2, now);
         }
-        balancer.begin_call(&mut failing, &ids, now);
-        balancer.record(&mut failing, &ids, &FAILURE, 2, now + MOMENT)
+        balancer.record(&mut failing, &ids, &FAILURE, 2, now)
     })
 }
 
 #[test]
 fn outage_that_returns_ends_no_child() {
-    let calls = [1, 2, 3].map(|successes| calls_until_replaced(MOMENT, 2, successes));
+    let calls = [0, 1, 2].map(|successes| calls_until_replaced(MOMENT, 2, successes));
     assert_eq!(calls, [None, None, Some(3)]);
+}
+
+/// The child fails in each outage, and is idle while another succeeds between them.
+#[test]
+fn flapping_dependency_ends_no_child() {
+    let (mut balancer, mut now) = (Balancer::default(), Instant::now());
+    let [mut failing, mut other] = after_an_outage(&mut balancer, now);
+    for call in 0..100 {
+        now += MOMENT;
+        let (child, ids, outcome) = match call % 5 {
+            0 => (&mut other, [RecordId(0)], &[Outcome::Done]),
+            _ => (&mut failing, [RecordId(2)], &FAILURE),
+        };
+        balancer.begin_call(child, &ids, now);
+        assert!(!balancer.record(child, &ids, outcome, 2, now), "{call}");
+    }
 }
 
 #[test]
@@ -423,6 +440,7 @@ fn few_failures_wake_no_dormant_child() {
             [RecordId(*call)],
             start + 2 * DORMANT_AFTER + Duration::from_millis(10 * call),
         );
+        balancer.begin_call(&mut flaky, &ids, now);
         balancer.record(&mut flaky, &ids, &FAILURE, 3, now);
         balancer.begin_call(&mut other, &[], now);
         balancer.record(&mut other, &ids, &[Outcome::Done], 3, now + MOMENT);
