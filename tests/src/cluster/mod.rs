@@ -36,6 +36,7 @@ mod group_type;
 mod groups;
 mod isolation;
 mod node_queries;
+mod openssl;
 pub(crate) mod ports;
 mod process;
 mod produce;
@@ -174,6 +175,7 @@ impl Cluster {
     /// # Panics
     /// If the backend is not available on this machine. The message names what is missing.
     pub fn by(backend: Backend, config: Config<'_>) -> Cluster {
+        openssl::disable_atexit_cleanup();
         backend.assert_available();
         assert!(
             matches!(config.nodes, 1 | 3),
@@ -195,6 +197,7 @@ impl Cluster {
     }
 
     fn named(bootstrap: String) -> Cluster {
+        openssl::disable_atexit_cleanup();
         backend::announce(Backend::Named);
         let cluster = Cluster::connect(bootstrap, Backend::Named, &Config::default(), None);
         cluster.wait_for_nodes();
