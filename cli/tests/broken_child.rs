@@ -1,13 +1,14 @@
 //! An `exec:` child that keeps responding with errors. The balancer's unit tests cover long runs.
 
+use std::fs::File;
+
 use tempfile::TempDir;
 
-use crate::common::{Run, count_events};
+use crate::common::{Run, count_events, keyway, poll_until};
 
 /// The first child responds with `first`, and all others with `others`, after running `work`. Each logs its start and the end of its input.
-fn start(first: &str, (others, work): (&str, &str), options: &str) -> (Run, TempDir) {
-    let folder = tempfile::tempdir().unwrap();
-    let handler = format!(
+fn handler(folder: &TempDir, first: &str, (others, work): (&str, &str)) -> String {
+    format!(
         r#"exec:cd {}; echo start >> log; word={others}; mkdir first 2>&- && word={first}
         while read -r line; do
             [ $word = {first} ] || {work}
@@ -15,9 +16,14 @@ fn start(first: &str, (others, work): (&str, &str), options: &str) -> (Run, Temp
                 '['*) printf '%s\n' "$line" | sed "s/{{[^}}]*}}/\"$word\"/g";;
                 *) echo $word;;
             esac
-        done; echo end >> log; : > ended"#,
+        done; echo end >> log"#,
         folder.path().display()
-    );
+    )
+}
+
+fn start(first: &str, others: (&str, &str), options: &str) -> (Run, TempDir) {
+    let folder = tempfile::tempdir().unwrap();
+    let handler = handler(&folder, first, others);
     let options = format!("--dead-letter dead {options}");
     (Run::with_args(&["--handler", &handler], &options), folder)
 }
@@ -27,21 +33,28 @@ fn log(folder: &TempDir) -> String {
 }
 
 #[test]
-fn broken_child_is_replaced() {
-    // The backlog lasts until then.
-    let others = ("ok", "[ -e ended ] || sleep 0.5");
-    let runs = [
-        "--concurrency 2",
-        "--concurrency 4",
-        "--concurrency 2 --batch 2",
-    ]
-    .map(|pool| {
-        let options = "--generate 400,400,1 --records 400 --retry 1ms,1,1ms,1000000 --circuit off";
-        start("retry", others, &format!("{options} {pool}"))
-    });
-    for ((run, folder), starts) in runs.into_iter().zip([3, 5, 3]) {
+fn broken_child_is_throttled_and_kept() {
+    for (concurrency, batch) in [(2, ""), (4, ""), (2, "--batch 2")] {
+        // The backlog lasts until the warning.
+        let folder = tempfile::tempdir().unwrap();
+        let handler = handler(&folder, "retry", ("ok", "[ -e warned ] || sleep 0.1"));
+        let options = format!(
+            "--generate 400,400,1 --records 400 --retry 1ms,1,1ms,1000000 --circuit off --concurrency {concurrency} {batch}"
+        );
+        let stderr = folder.path().join("stderr");
+        let mut command = keyway("");
+        command
+            .env("RUST_LOG", "warn")
+            .stderr(File::create(&stderr).unwrap());
+        let run = Run::from_command(&mut command, &["--handler", &handler], &options);
+        poll_until("the warning", || {
+            let text = std::fs::read_to_string(&stderr).unwrap();
+            text.contains("is throttled until it succeeds")
+                .then_some(())
+        });
+        File::create(folder.path().join("warned")).unwrap();
         assert_eq!(count_events(&run.success().1, "done"), 400);
-        assert_eq!(log(&folder).matches("start").count(), starts);
+        assert_eq!(log(&folder).matches("start").count(), concurrency);
     }
 }
 

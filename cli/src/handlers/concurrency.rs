@@ -77,11 +77,6 @@ impl Concurrency {
         self.state().configured
     }
 
-    /// Returns the concurrency that is in effect.
-    pub(super) fn applied(&self) -> u32 {
-        self.state().applied
-    }
-
     pub(super) fn enter(&self) -> CallGuard<'_> {
         self.calls.fetch_add(1, Ordering::Relaxed);
         CallGuard(&self.calls)

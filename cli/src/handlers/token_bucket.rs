@@ -1,4 +1,4 @@
-//! Limits how often children and connections are replaced, since in an outage all of them look broken.
+//! Limits how often connections are replaced, since in an outage all of them look broken.
 
 use std::time::{Duration, Instant};
 

@@ -3,11 +3,12 @@
 //! A broken child, a bad record and an outage give the same errors. So a call takes the most recently used child, as in a plain pool,
 //! unless that keeps failing while another works. Its next call may be the one that reconnects, while the connections of idle children may be stale.
 //!
-//! A restart may cost a child expensive state, and in an outage its successor may wait for the dependency. So it needs evidence:
+//! A broken child fails fast, so it is often the only idle one. It is therefore throttled. It is not restarted: an outage that returns can make
+//! a healthy child look broken, a restart may cost it expensive state, and its successor may wait for the dependency.
 //!
 //! ```text
-//!   healthy --fails--> failing --a record that it failed succeeds on another--> on trial --keeps failing--> replaced
-//!      ^------------------'-------------------- succeeds ---------------------------'
+//!   healthy --fails--> failing --a record that it failed succeeds on another--> on trial --keeps failing--> throttled
+//!      ^------------------'-------------------- succeeds ---------------------------'---------------------------'
 //! ```
 
 use std::sync::Arc;
@@ -18,7 +19,6 @@ use keyway::Outcome;
 
 use crate::handlers::is_retryable_failure;
 use crate::handlers::record_map::{RecordId, RecordMap};
-use crate::handlers::token_bucket::TokenBucket;
 
 /// A flaky dependency also gives evidence, but rarely a streak of this many calls.
 const BROKEN_CALLS: u32 = 10;
@@ -26,12 +26,11 @@ const BROKEN_CALLS: u32 = 10;
 /// The calls that a child with a stale connection may need for a success. It gets as many on trial, since an outage also gives evidence.
 const CALLS_TO_RECONNECT: u32 = 3;
 
-/// A child may reconnect on a timer, sooner than a new one would be ready. So a trial also lasts as long as this many starts.
-const STARTS_TO_RECONNECT: u32 = 3;
+/// A throttled call lasts as long as this many successful ones, so that a broken child gets a small share even beside a single other.
+const THROTTLE_FACTOR: u32 = 10;
 
-/// In this period, one child may be replaced for each concurrent call.
-const REPLACEMENT_PERIOD: Duration = Duration::from_secs(300);
-const MIN_REPLACEMENTS_PER_PERIOD: u32 = 4;
+/// The longest that throttling delays a failure, and so a child that has recovered meanwhile.
+const MAX_THROTTLE: Duration = Duration::from_secs(1);
 
 /// The idle time after which a child's past calls show nothing. Under load, children are idle only for moments.
 const DORMANT_AFTER: Duration = Duration::from_secs(1);
@@ -41,7 +40,8 @@ const DORMANT_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Health {
     /// When it started, or when a call last began or ended.
     used_at: Instant,
-    has_responded: bool,
+    /// True from a failed trial until its next success, also while it is dormant.
+    is_throttled: bool,
     streak: Option<Streak>,
 }
 
@@ -49,7 +49,7 @@ impl Health {
     pub(super) fn new(started_at: Instant) -> Self {
         Self {
             used_at: started_at,
-            has_responded: false,
+            is_throttled: false,
             streak: None,
         }
     }
@@ -63,8 +63,12 @@ impl Health {
     }
 
     fn is_broken(&self) -> bool {
+        self.is_throttled || self.has_failed_trial_calls(1)
+    }
+
+    fn has_failed_trial_calls(&self, calls: u32) -> bool {
         self.recent_failures()
-            .is_some_and(|recent| recent.trial_calls > 0 && recent.calls >= BROKEN_CALLS)
+            .is_some_and(|recent| recent.trial_calls >= calls && recent.calls >= BROKEN_CALLS)
     }
 }
 
@@ -72,7 +76,6 @@ impl Health {
 #[derive(Debug, Default)]
 struct Streak {
     evidence: Evidence,
-    on_trial_since: Option<Instant>,
     recent: Option<RecentFailures>,
 }
 
@@ -105,7 +108,6 @@ impl Evidence {
 /// A failed call, which its records share. One bad record can fail a whole batch, so only the success of all is evidence.
 #[derive(Debug, Default)]
 struct FailedCall {
-    at: Option<Instant>,
     evidence: Evidence,
     remaining: AtomicUsize,
 }
@@ -122,15 +124,30 @@ impl FailedCall {
     }
 }
 
+/// A record's failures in one streak.
+#[derive(Debug, Default)]
+struct FailedRecord {
+    last_at: Option<Instant>,
+    /// Retries form other batches, and on a broken child most of them fail again. So the first call is the soonest to give evidence.
+    first_call: Arc<FailedCall>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
-    /// The call in which each record last failed. An attempt number can't identify a retry, since not all failures count.
-    failed: RecordMap<Arc<FailedCall>>,
-    replacements: TokenBucket,
+    /// An attempt number can't identify a retry, since not all failures count.
+    failed: RecordMap<FailedRecord>,
     /// When the latest call that has succeeded began.
     success_began_at: Option<Instant>,
-    /// The shortest time from a child's start to its first response.
-    start_time: Option<Duration>,
+    /// The duration of the last call that has succeeded.
+    success_time: Duration,
+}
+
+/// A delay before a failed call returns, during which its child gets no other.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Throttle {
+    pub(super) until: Instant,
+    /// True if the call has ended the child's trial.
+    pub(super) is_first: bool,
 }
 
 impl Balancer {
@@ -142,19 +159,20 @@ impl Balancer {
         now: Instant,
     ) -> Option<usize> {
         let (last, child) = idle.next()?;
+        if child.is_broken() {
+            let better = idle.find(|(_, other)| !other.is_broken());
+            return Some(better.map_or(last, |(index, _)| index));
+        }
         let Some(recent) = child.recent_failures() else {
             return Some(last);
         };
         let failures = records.iter().filter_map(|id| self.failed.get(*id));
-        let failed_at = failures.filter_map(|call| call.at).max();
+        let failed_at = failures.filter_map(|record| record.last_at).max();
         let is_better = |other: &Health| {
-            if child.is_broken() {
-                return !other.is_broken();
-            }
             // With a short backoff, a retry would otherwise use up its attempts on children that were in use until a moment ago.
             let is_due =
                 failed_at.map_or(recent.calls >= CALLS_TO_RECONNECT, |at| other.used_at > at);
-            is_due && other.streak.is_none() && !other.is_dormant(now)
+            is_due && other.streak.is_none() && !other.is_throttled && !other.is_dormant(now)
         };
         let better = idle.find(|(_, other)| is_better(other));
         Some(better.map_or(last, |(index, _)| index))
@@ -166,7 +184,7 @@ impl Balancer {
             let mut failures = records.iter().filter_map(|id| self.failed.get(*id));
             let streak = child.streak.take();
             child.streak = streak
-                .filter(|streak| failures.any(|call| call.belongs_to(streak)))
+                .filter(|streak| failures.any(|record| record.first_call.belongs_to(streak)))
                 .map(|streak| Streak {
                     recent: None,
                     ..streak
@@ -182,63 +200,67 @@ impl Balancer {
         child.used_at = now;
     }
 
-    /// Records the outcomes of a child's call. Returns true if the child is to be replaced.
+    /// Records the outcomes of a child's call.
     pub(super) fn record(
         &mut self,
         child: &mut Health,
         records: &[RecordId],
         outcomes: &[Outcome],
-        concurrency: u32,
         now: Instant,
-    ) -> bool {
+    ) -> Option<Throttle> {
         let began_at = std::mem::replace(&mut child.used_at, now);
-        if !std::mem::replace(&mut child.has_responded, true) {
-            let time = now - began_at;
-            self.start_time = Some(self.start_time.map_or(time, |min| min.min(time)));
-        }
         let (mut has_succeeded, mut failed) = (false, Vec::new());
         for (id, outcome) in records.iter().zip(outcomes) {
             if matches!(outcome, Outcome::Done | Outcome::Send(_)) {
                 has_succeeded = true;
-                if let Some(call) = self.failed.remove(*id) {
-                    call.record_success();
+                if let Some(record) = self.failed.remove(*id) {
+                    record.first_call.record_success();
                 }
             } else if is_retryable_failure(outcome) {
                 failed.push(*id);
             }
         }
         if has_succeeded {
-            child.streak = None;
+            (child.streak, child.is_throttled) = (None, false);
             self.success_began_at = self.success_began_at.max(Some(began_at));
+            self.success_time = now - began_at;
         }
         if has_succeeded || failed.is_empty() {
             self.record_without_streak(&failed);
-            return false;
+            return None;
         }
-        let streak = child.streak.get_or_insert_default();
-        let has_failed_trial = self.extend(streak, &failed, now);
-        let max = concurrency.max(MIN_REPLACEMENTS_PER_PERIOD);
-        has_failed_trial
-            && child.is_broken()
-            && self.replacements.take(max, REPLACEMENT_PERIOD, now)
+        self.extend(child.streak.get_or_insert_default(), &failed, now);
+        let is_first = !child.is_throttled && child.has_failed_trial_calls(CALLS_TO_RECONNECT);
+        child.is_throttled |= is_first;
+        if !child.is_throttled {
+            return None;
+        }
+        let until = (began_at + self.success_time * THROTTLE_FACTOR).clamp(now, now + MAX_THROTTLE);
+        child.used_at = until;
+        Some(Throttle { until, is_first })
     }
 
     /// Records failures that count against no child, because it has ended or has handled the rest of the batch.
     pub(super) fn record_without_streak(&mut self, failed: &[RecordId]) {
         for id in failed {
-            self.failed.insert(*id, Arc::default());
+            self.failed.insert(*id, FailedRecord::default());
         }
     }
 
-    /// Adds a failed call to a streak. Returns true if its trial is over.
-    fn extend(&mut self, streak: &mut Streak, failed: &[RecordId], now: Instant) -> bool {
+    /// Adds a failed call to a streak.
+    fn extend(&mut self, streak: &mut Streak, failed: &[RecordId], now: Instant) {
         let call = Arc::new(FailedCall {
-            at: Some(now),
             evidence: streak.evidence.clone(),
             remaining: failed.len().into(),
         });
         for id in failed {
-            self.failed.insert(*id, Arc::clone(&call));
+            let earlier = self.failed.get(*id).map(|record| &record.first_call);
+            let first_call = earlier.filter(|call| call.belongs_to(streak));
+            let record = FailedRecord {
+                last_at: Some(now),
+                first_call: Arc::clone(first_call.unwrap_or(&call)),
+            };
+            self.failed.insert(*id, record);
         }
         let recent = streak.recent.get_or_insert(RecentFailures {
             calls: 0,
@@ -248,13 +270,9 @@ impl Balancer {
             follows_success: false,
         });
         (recent.calls, recent.last_at) = (recent.calls.saturating_add(1), now);
-        if !(streak.evidence.is_set() && recent.follows_success) {
-            return false;
+        if streak.evidence.is_set() && recent.follows_success {
+            (recent.trial_calls, recent.checked_at) = (recent.trial_calls.saturating_add(1), now);
         }
-        (recent.trial_calls, recent.checked_at) = (recent.trial_calls.saturating_add(1), now);
-        let min_time = self.start_time.unwrap_or_default() * STARTS_TO_RECONNECT;
-        let since = *streak.on_trial_since.get_or_insert(now);
-        recent.trial_calls >= CALLS_TO_RECONNECT && now - since >= min_time
     }
 }
 

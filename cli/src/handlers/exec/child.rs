@@ -254,7 +254,7 @@ pub(super) struct ProcessGroup {
 }
 
 impl ProcessGroup {
-    fn pid(&self) -> Option<Pid> {
+    pub(super) fn pid(&self) -> Option<Pid> {
         let id = self.child.id()?;
         Pid::from_raw(i32::try_from(id).ok()?)
     }

@@ -38,7 +38,7 @@ use super::{Concurrency, External, OnSuccess, Settings, json, tombstones};
 use crate::output::error::FatalError;
 use crate::output::stderr::Relay;
 use audit::OutcomeClass;
-use balancer::Balancer;
+use balancer::{Balancer, Throttle};
 use child::{ChildError, ChildProcess, NoResponse, ProcessGroup};
 use line::RequestId;
 use slot::WorkerSlot;
@@ -179,11 +179,11 @@ impl ChildPool {
         }
     }
 
-    /// Closes a child's stdin, and audits its remaining output until it exits or is killed after `timeout`. After an unexpected
+    /// Closes a child's stdin, and audits its remaining output until it exits or is killed after the timeout. After an unexpected
     /// line, its real response to the last record may still arrive.
-    async fn retire_child(&self, mut child: ChildProcess, timeout: Duration) {
+    async fn retire_child(&self, mut child: ChildProcess) {
         child.close_stdin();
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + self.timeout;
         while child.audit.has_accepted() {
             let is_over =
                 child.group.has_exited() || child.is_flooding() || Instant::now() >= deadline;
@@ -229,8 +229,8 @@ impl ChildPool {
         let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
         let mut slot = self.take_slot(&ids);
         let result = slot.send_request(self, records, &request).await;
-        if self.record_result(&mut slot, &ids, &result) {
-            self.replace_child(&mut slot).await;
+        if let Some(throttle) = self.record_result(&mut slot, &ids, &result) {
+            self.throttle(&slot, throttle).await;
         }
         let mut free_slots = lock(&self.free_slots);
         match slot.child {
@@ -258,32 +258,32 @@ impl ChildPool {
         slot
     }
 
-    /// Reports a call to the balancer. Returns true if the slot's child is to be replaced.
+    /// Reports a call to the balancer.
     fn record_result(
         &self,
         slot: &mut WorkerSlot,
         records: &[RecordId],
         result: &Result<Vec<Outcome>, CallFailure>,
-    ) -> bool {
+    ) -> Option<Throttle> {
         let mut balancer = lock(&self.balancer);
         let (Some(child), Ok(outcomes)) = (&mut slot.child, result) else {
             balancer.record_without_streak(records);
-            return false;
+            return None;
         };
-        let (concurrency, now) = (self.concurrency.applied(), Instant::now());
-        balancer.record(&mut child.health, records, outcomes, concurrency, now)
+        balancer.record(&mut child.health, records, outcomes, Instant::now())
     }
 
-    /// Ends the slot's child. Its successor starts only afterwards, since it may need the same lock, port or memory.
-    async fn replace_child(&self, slot: &mut WorkerSlot) {
-        let Some(child) = slot.child.take_if(|_| !*self.shutting_down.borrow()) else {
-            return;
-        };
-        tracing::warn!(
-            runbook = crate::output::log::SETTINGS,
-            "exec: replacing a child that keeps failing: a record that it failed has succeeded on another"
-        );
-        self.retire_child(child, SHUTDOWN_TIMEOUT).await;
+    async fn throttle(&self, slot: &WorkerSlot, throttle: Throttle) {
+        let child = slot.child.as_ref().filter(|_| throttle.is_first);
+        if let Some(pid) = child.and_then(|child| child.group.pid()) {
+            tracing::warn!(
+                runbook = crate::output::log::SETTINGS,
+                "exec: a child keeps failing while others succeed, and is throttled until it succeeds. \
+                 If it does not recover, end it with `kill -- -{}`, and another is started",
+                pid.as_raw_nonzero()
+            );
+        }
+        self.wait_for_backoff(throttle.until).await;
     }
 
     /// Reads a child's response, which takes effect only if all of it is valid.

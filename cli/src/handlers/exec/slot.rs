@@ -49,7 +49,7 @@ impl WorkerSlot {
                 Ok(Ok(response)) => {
                     let outcome = children.outcomes(&response, records, child);
                     if let Some(child) = self.child.take_if(|_| outcome.is_err()) {
-                        children.retire_child(child, children.timeout).await;
+                        children.retire_child(child).await;
                     }
                     outcome.map_err(Reason::from)
                 }
@@ -102,7 +102,7 @@ impl WorkerSlot {
                 "exec: a child wrote more than one line for a record and is replaced: its next line would be \
                  mistaken for the response to the next record"
             );
-            children.retire_child(child, children.timeout).await;
+            children.retire_child(child).await;
             self.fail();
         }
     }

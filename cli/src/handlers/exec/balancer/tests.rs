@@ -45,7 +45,7 @@ fn steady(concurrency: u32, records: u64, gap: u64) -> Traffic {
 #[derive(Debug, Default, PartialEq)]
 struct Totals {
     starts: u32,
-    replaced: Vec<u32>,
+    throttled: Vec<u32>,
     given_up: u64,
 }
 
@@ -105,20 +105,23 @@ fn simulate_with(
             } else {
                 100
             };
-            busy.insert((time + duration, child), (health, ids, outcomes));
+            busy.insert((time + duration, child), (health, ids, outcomes, false));
             continue;
         }
-        let Some(((end, child), (mut health, ids, outcomes))) = busy.pop_first() else {
+        let Some(((end, child), (mut health, ids, outcomes, is_throttled))) = busy.pop_first()
+        else {
             return totals;
         };
         time = end;
-        if policy == Policy::Balancer
-            && balancer.record(&mut health, &ids, &outcomes, concurrency, at(time))
-        {
-            totals.replaced.push(child);
-        } else {
-            idle.push((child, health));
+        if policy == Policy::Balancer && !is_throttled {
+            if let Some(throttle) = balancer.record(&mut health, &ids, &outcomes, at(time)) {
+                totals.throttled.extend(throttle.is_first.then_some(child));
+                let end = (throttle.until - epoch).as_millis() as u64;
+                busy.insert((end, child), (health, ids, outcomes, true));
+                continue;
+            }
         }
+        idle.push((child, health));
         for (id, _) in ids
             .iter()
             .zip(outcomes)
@@ -225,7 +228,7 @@ fn bad_records_do_not_cost_the_working_child() {
             child > 1 || (5..5 + bad).contains(&record)
         });
         assert!(
-            totals.given_up == bad && !totals.replaced.contains(&1),
+            totals.given_up == bad && !totals.throttled.contains(&1),
             "gap {gap}: {totals:?}"
         );
     }
@@ -287,7 +290,7 @@ fn broken_child_costs_no_record_while_calls_overlap() {
         assert_eq!(totals.given_up, 0, "{traffic:?}");
         let is_broken = |child: &u32| broken == Some(*child);
         assert!(
-            totals.replaced.iter().all(is_broken),
+            totals.throttled.iter().all(is_broken),
             "{traffic:?}: {totals:?}"
         );
     }
@@ -296,14 +299,18 @@ fn broken_child_costs_no_record_while_calls_overlap() {
 #[test]
 fn broken_child_costs_no_more_than_in_a_plain_pool() {
     for traffic in all_traffic() {
-        let [ours, plain] = [Policy::Balancer, Policy::Lifo]
-            .map(|policy| with_broken_child(policy, traffic, 9).0.given_up);
+        // A short backlog of batches gives no evidence in time. Then chance decides which pool loses a few more, so three runs are summed.
+        let [ours, plain] = [Policy::Balancer, Policy::Lifo].map(|policy| {
+            let given_up = |first| with_broken_child(policy, traffic, first).0.given_up;
+            let runs = [9, traffic.records / 10, traffic.records / 5].map(given_up);
+            runs.iter().sum::<u64>()
+        });
         assert!(ours <= plain, "{traffic:?}: {ours}, {plain}");
     }
 }
 
 #[test]
-fn outages_start_and_end_no_child() {
+fn outages_start_and_throttle_no_child() {
     for traffic in all_traffic() {
         for (length, period) in [(500, 7_000), (10_000, MINUTE), (5 * MINUTE, u64::MAX)] {
             let [ours, plain] = [Policy::Balancer, Policy::Lifo]
@@ -314,7 +321,7 @@ fn outages_start_and_end_no_child() {
 }
 
 #[test]
-fn bad_records_start_and_end_no_child() {
+fn bad_records_start_and_throttle_no_child() {
     for traffic in all_traffic() {
         for (bad, period) in [(1, 100), (1, 10), (1, 2), (400, 800)] {
             let [ours, plain] = [Policy::Balancer, Policy::Lifo]
@@ -327,78 +334,80 @@ fn bad_records_start_and_end_no_child() {
 const MOMENT: Duration = Duration::from_millis(1);
 const FAILURE: [Outcome; 1] = [Outcome::Retry { after: None }];
 
-/// Returns a child that has succeeded once, at `ready_at`.
-fn working_child(balancer: &mut Balancer, started_at: Instant, ready_at: Instant) -> Health {
-    let mut child = Health::new(started_at);
-    balancer.record(&mut child, &[RecordId(0)], &[Outcome::Done], 2, ready_at);
+/// Returns a child that has succeeded once.
+fn working_child(balancer: &mut Balancer, now: Instant) -> Health {
+    let mut child = Health::new(now);
+    balancer.record(&mut child, &[RecordId(0)], &[Outcome::Done], now);
     child
 }
 
-/// A child fails a call each 10 ms, and another handles its record. Returns the milliseconds of each replacement in five minutes.
-fn replacements(start_time: Duration) -> Vec<u64> {
-    let (mut balancer, start) = (Balancer::default(), Instant::now());
-    let ready_at = start + start_time;
-    let [mut broken, mut other] = [(); 2].map(|()| working_child(&mut balancer, start, ready_at));
-    let is_replaced = |time: &u64| {
-        let (ids, now) = ([RecordId(*time)], ready_at + Duration::from_millis(*time));
-        balancer.begin_call(&mut broken, &ids, now);
-        let is_replaced = balancer.record(&mut broken, &ids, &FAILURE, 2, now);
+/// A child fails beside another's successes, which take `success_time`. Then it fails once more, after `pause`. Returns that failure's delay.
+fn delay(success_time: Duration, pause: Duration) -> Option<Duration> {
+    let (mut balancer, mut now, ids) = (Balancer::default(), Instant::now(), [RecordId(2)]);
+    let [mut failing, mut other] = after_an_outage(&mut balancer, now);
+    for _ in 0..CALLS_TO_RECONNECT {
+        balancer.begin_call(&mut failing, &ids, now);
         balancer.begin_call(&mut other, &[], now);
-        balancer.record(&mut other, &ids, &[Outcome::Done], 2, now + MOMENT);
-        if is_replaced {
-            broken.streak = None;
-        }
-        is_replaced
-    };
-    (10..5 * MINUTE).step_by(10).filter(is_replaced).collect()
+        balancer.record(&mut failing, &ids, &FAILURE, now);
+        balancer.begin_call(&mut failing, &ids, now);
+        now += success_time;
+        balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], now);
+        balancer.record(&mut failing, &ids, &FAILURE, now);
+    }
+    now += pause;
+    balancer.begin_call(&mut failing, &ids, now);
+    let throttle = balancer.record(&mut failing, &ids, &FAILURE, now)?;
+    balancer.record(&mut failing, &ids, &[Outcome::Done], throttle.until);
+    assert!(!failing.is_broken());
+    Some(throttle.until - now)
 }
 
 #[test]
-fn slow_start_delays_the_replacement() {
-    let times = [0, 3].map(|seconds| replacements(Duration::from_secs(seconds))[0]);
-    assert_eq!(times, [100, 9_020]);
+fn delay_follows_the_successes_up_to_a_limit() {
+    let delays = [1, 50, 30_000].map(|time| delay(time * MOMENT, Duration::ZERO));
+    assert_eq!(delays, [10 * MOMENT, 500 * MOMENT, MAX_THROTTLE].map(Some));
 }
 
 #[test]
-fn replacements_are_limited() {
-    let count = replacements(Duration::ZERO).len();
-    assert_eq!(count, 2 * MIN_REPLACEMENTS_PER_PERIOD as usize - 1);
+fn throttling_outlasts_idleness() {
+    assert_eq!(delay(50 * MOMENT, 60 * DORMANT_AFTER), Some(500 * MOMENT));
 }
 
 /// Returns a child that has failed 20 records, and another that has then handled the first of them.
 fn after_an_outage(balancer: &mut Balancer, now: Instant) -> [Health; 2] {
-    let [mut failing, mut other] = [(); 2].map(|()| working_child(balancer, now, now));
+    let [mut failing, mut other] = [(); 2].map(|()| working_child(balancer, now));
     for record in 1..=20 {
-        assert!(!balancer.record(&mut failing, &[RecordId(record)], &FAILURE, 2, now));
+        balancer.record(&mut failing, &[RecordId(record)], &FAILURE, now);
     }
-    balancer.record(&mut other, &[RecordId(1)], &[Outcome::Done], 2, now);
+    balancer.record(&mut other, &[RecordId(1)], &[Outcome::Done], now);
     [failing, other]
 }
 
-/// After an outage and a pause, the child keeps failing `record`, while another succeeds `successes` times. Returns its calls until it is replaced.
-fn calls_until_replaced(pause: Duration, record: u64, successes: u32) -> Option<u32> {
+/// After an outage and a pause, the child keeps failing `record`, while another succeeds `successes` times. Returns its calls until it is throttled.
+fn calls_until_throttled(pause: Duration, record: u64, successes: u32) -> Option<u32> {
     let (mut balancer, start, ids) = (Balancer::default(), Instant::now(), [RecordId(record)]);
     let [mut failing, mut other] = after_an_outage(&mut balancer, start);
     (1..100).find(|call| {
         let now = start + pause + *call * MOMENT;
         balancer.begin_call(&mut failing, &ids, now);
+        let throttle = balancer.record(&mut failing, &ids, &FAILURE, now);
         if *call <= successes {
             balancer.begin_call(&mut other, &[], now);
-            balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], 2, now);
+            balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], now + MOMENT);
         }
-        balancer.record(&mut failing, &ids, &FAILURE, 2, now)
+        throttle.is_some()
     })
 }
 
 #[test]
-fn outage_that_returns_ends_no_child() {
-    let calls = [0, 1, 2].map(|successes| calls_until_replaced(MOMENT, 2, successes));
+fn outage_that_returns_throttles_no_child() {
+    let calls = [0, 1, 2].map(|successes| calls_until_throttled(MOMENT, 2, successes));
     assert_eq!(calls, [None, None, Some(3)]);
 }
 
 /// The child fails in each outage, and is idle while another succeeds between them.
 #[test]
-fn flapping_dependency_ends_no_child() {
+fn successes_while_idle_throttle_no_child() {
     let (mut balancer, mut now) = (Balancer::default(), Instant::now());
     let [mut failing, mut other] = after_an_outage(&mut balancer, now);
     for call in 0..100 {
@@ -408,23 +417,24 @@ fn flapping_dependency_ends_no_child() {
             _ => (&mut failing, [RecordId(2)], &FAILURE),
         };
         balancer.begin_call(child, &ids, now);
-        assert!(!balancer.record(child, &ids, outcome, 2, now), "{call}");
+        let throttle = balancer.record(child, &ids, outcome, now + MOMENT / 2);
+        assert!(throttle.is_none(), "{call}");
     }
 }
 
 #[test]
 fn only_its_own_records_continue_a_dormant_streak() {
-    let calls = [2, 99].map(|record| calls_until_replaced(DORMANT_AFTER, record, u32::MAX));
+    let calls = [2, 99].map(|record| calls_until_throttled(DORMANT_AFTER, record, u32::MAX));
     assert_eq!(calls, [Some(10), None]);
 }
 
 /// A child that has worked may never reconnect, while one from the outage has yet to connect.
 #[test]
-fn past_success_attracts_no_retry() {
+fn success_before_an_outage_attracts_no_retry() {
     let (mut balancer, now, ids) = (Balancer::default(), Instant::now(), [RecordId(1)]);
-    let mut children = [working_child(&mut balancer, now, now), Health::new(now)];
+    let mut children = [working_child(&mut balancer, now), Health::new(now)];
     for child in &mut children {
-        balancer.record(child, &ids, &FAILURE, 2, now);
+        balancer.record(child, &ids, &FAILURE, now);
     }
     let idle = children.iter().enumerate().rev();
     assert_eq!(balancer.choose(idle, &ids, now), Some(1));
@@ -433,17 +443,16 @@ fn past_success_attracts_no_retry() {
 #[test]
 fn few_failures_wake_no_dormant_child() {
     let (mut balancer, start) = (Balancer::default(), Instant::now());
-    let [dormant, mut flaky, mut other] =
-        [(); 3].map(|()| working_child(&mut balancer, start, start));
+    let [dormant, mut flaky, mut other] = [(); 3].map(|()| working_child(&mut balancer, start));
     let failures_until_dormant = (1..100).find(|call| {
         let (ids, now) = (
             [RecordId(*call)],
             start + 2 * DORMANT_AFTER + Duration::from_millis(10 * call),
         );
         balancer.begin_call(&mut flaky, &ids, now);
-        balancer.record(&mut flaky, &ids, &FAILURE, 3, now);
+        balancer.record(&mut flaky, &ids, &FAILURE, now);
         balancer.begin_call(&mut other, &[], now);
-        balancer.record(&mut other, &ids, &[Outcome::Done], 3, now + MOMENT);
+        balancer.record(&mut other, &ids, &[Outcome::Done], now + MOMENT);
         balancer.choose([&flaky, &dormant].into_iter().enumerate(), &ids, now) == Some(1)
     });
     assert_eq!(failures_until_dormant, Some(10));
@@ -460,9 +469,9 @@ fn deliberate_responses_neither_start_nor_end_a_streak() {
     ];
     let mut child = Health::new(now);
     for calls in [None, Some(1)] {
-        balancer.record(&mut child, &[0, 1, 2, 3].map(RecordId), &outcomes, 1, now);
+        balancer.record(&mut child, &[0, 1, 2, 3].map(RecordId), &outcomes, now);
         assert_eq!(child.recent_failures().map(|recent| recent.calls), calls);
-        balancer.record(&mut child, &[RecordId(4)], &FAILURE, 1, now);
+        balancer.record(&mut child, &[RecordId(4)], &FAILURE, now);
     }
 }
 
@@ -471,10 +480,10 @@ fn healthy_part_of_a_failed_batch_is_no_evidence() {
     let (mut balancer, now) = (Balancer::default(), Instant::now());
     let [mut child, mut other] = [(); 2].map(|()| Health::new(now));
     let failures = [(); 2].map(|()| Outcome::Retry { after: None });
-    balancer.record(&mut child, &[0, 1].map(RecordId), &failures, 4, now);
+    balancer.record(&mut child, &[0, 1].map(RecordId), &failures, now);
     let evidence = child.streak.expect("a streak").evidence;
     for (record, expected) in [(0, false), (1, true)] {
-        balancer.record(&mut other, &[RecordId(record)], &[Outcome::Done], 4, now);
+        balancer.record(&mut other, &[RecordId(record)], &[Outcome::Done], now);
         assert_eq!(evidence.is_set(), expected);
     }
 }
