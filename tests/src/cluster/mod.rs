@@ -216,6 +216,8 @@ impl Cluster {
         if config.nodes == 1 {
             // All tests share this connection. By default one poll that times out closes it, and fails the others' requests.
             admin.set("socket.max.fails", "0");
+            // It caps the timeout of each admin request.
+            admin.set("socket.timeout.ms", WAIT_TIMEOUT.as_millis().to_string());
         }
         let admin = admin
             .create()
