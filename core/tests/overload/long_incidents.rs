@@ -63,6 +63,7 @@ fn five_minute_outage_gives_up_three_at_most() {
 /// A finite run rations nothing.
 #[test]
 fn rationing_delays_bad_records_by_15_minutes_at_most() {
+    const MAX_DELAY_SECONDS: u32 = 15 * 60;
     let mut late = Vec::new();
     for seed in selected_seeds().unwrap_or(0..300) {
         let mut scenario = Scenario::draw_long(seed);
@@ -72,12 +73,17 @@ fn rationing_delays_bad_records_by_15_minutes_at_most() {
         {
             continue;
         }
+        // The traffic lasts as long as the scenario, so both runs need the same length.
+        let max_end = u64::from(scenario.end());
+        scenario.seconds += MAX_DELAY_SECONDS;
         scenario.settings.is_finite = true;
-        let Some(end) = end_of_bad_records(&scenario.run(0, false)) else {
+        let end = end_of_bad_records(&scenario.run(0, false));
+        let Some(end) = end.filter(|end| *end <= max_end) else {
             continue;
         };
-        (scenario.settings, scenario.seconds) = (settings, end as u32 + 15 * 60);
-        if end_of_bad_records(&scenario.run(0, false)).is_none() {
+        scenario.settings = settings;
+        let rationed_end = end_of_bad_records(&scenario.run(0, false));
+        if rationed_end.is_none_or(|it| it > end + u64::from(MAX_DELAY_SECONDS)) {
             late.push(format!(
                 "{scenario}, which ends at {end} s without rationing"
             ));
