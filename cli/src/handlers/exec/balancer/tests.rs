@@ -113,13 +113,14 @@ fn simulate_with(
             return totals;
         };
         time = end;
-        if policy == Policy::Balancer && !is_throttled {
-            if let Some(throttle) = balancer.record(&mut health, &ids, &outcomes, at(time)) {
-                totals.throttled.extend(throttle.is_first.then_some(child));
-                let end = (throttle.until - epoch).as_millis() as u64;
-                busy.insert((end, child), (health, ids, outcomes, true));
-                continue;
-            }
+        if policy == Policy::Balancer
+            && !is_throttled
+            && let Some(throttle) = balancer.record(&mut health, &ids, &outcomes, at(time))
+        {
+            totals.throttled.extend(throttle.is_first.then_some(child));
+            let end = (throttle.until - epoch).as_millis() as u64;
+            busy.insert((end, child), (health, ids, outcomes, true));
+            continue;
         }
         idle.push((child, health));
         for (id, _) in ids
