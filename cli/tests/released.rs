@@ -84,6 +84,7 @@ fn old_command_lines_parse() {
         "0.1.4/command-lines.txt",
         "0.1.5/command-lines.txt",
         "0.1.6/command-lines.txt",
+        "0.1.7/command-lines.txt",
     ]
     .map(|name| fs::read_to_string(fixture_path(name)).unwrap())
     .concat();
@@ -138,6 +139,7 @@ fn codec_responses_are_unchanged() {
         "0.1.4/commits.jsonl",
         "0.1.4/lineages.jsonl",
         "0.1.6/commits.jsonl",
+        "0.1.7/commits.jsonl",
     ] {
         for line in read_jsonl_fixture(file) {
             let command = line["command"].as_str().unwrap().to_owned();
@@ -296,7 +298,9 @@ fn group_inspect_output_is_unchanged() {
 
 #[test]
 fn group_inspect_shows_state_descriptors() {
-    let lines = read_jsonl_fixture("0.1.6/commits.jsonl");
+    let lines = ["0.1.6/commits.jsonl", "0.1.7/commits.jsonl"]
+        .map(read_jsonl_fixture)
+        .concat();
     let commit = |it: &Value| json!([it["line"]["committed"], it["line"]["text"]]);
     let found = inspect(&Vec::from_iter(lines.iter().map(commit)));
     for (partition, line) in lines.iter().enumerate() {
@@ -305,6 +309,20 @@ fn group_inspect_shows_state_descriptors() {
             &line["answer"]["rider"]["sections"],
             &line["name"].to_string(),
         );
+    }
+}
+
+#[test]
+fn run_to_the_end_and_wait_keep_their_results() {
+    let broker = MockBroker::start(1).unwrap();
+    broker.set_first_rebalance_delay(Duration::ZERO);
+    broker.create_topic("orders", 1).unwrap();
+    broker.produce_numbered("orders", 0, 0, 10).unwrap();
+    for case in read_jsonl_fixture("0.1.7/waits.jsonl") {
+        let line = case["line"].as_str().unwrap();
+        let mut command = keyway(&format!("{line} --json --brokers {}", broker.bootstrap()));
+        let code = case["code"].as_i64().unwrap() as i32;
+        assert_contains(&finish(&mut command, code).0, &case["answer"], line);
     }
 }
 
@@ -376,7 +394,7 @@ fn dead_letters_output_is_unchanged() {
 
 // ---- origins ----
 
-/// Returns a broker with one record of `0.1.5/origins.jsonl` or `0.1.6/replays.jsonl`, and the record's topic.
+/// Returns a broker with one stored dead letter or replay, and that record's topic.
 fn broker_with(record: &Value) -> (MockBroker, &str) {
     let bytes = |text: &Value| hex::decode(text.as_str().unwrap()).unwrap();
     let (broker, topic) = (
@@ -396,7 +414,8 @@ fn broker_with(record: &Value) -> (MockBroker, &str) {
 
 #[test]
 fn dead_letters_show_their_topic_id() {
-    for line in read_jsonl_fixture("0.1.5/origins.jsonl") {
+    let files = ["0.1.5/origins.jsonl", "0.1.7/dead-letters.jsonl"];
+    for line in files.map(read_jsonl_fixture).concat() {
         let (broker, topic) = broker_with(&line["letter"]);
         let show = format!("dead-letters show --topic {topic} --partition 0 --offset 0");
         assert_contains(
@@ -461,6 +480,34 @@ fn replays_have_the_same_header() {
     // Concurrently, since each replay takes seconds on the mock broker.
     thread::scope(|scope| {
         for line in read_jsonl_fixture("0.1.6/replays.jsonl") {
+            scope.spawn(move || check(line));
+        }
+    });
+}
+
+#[test]
+fn replays_respect_the_marks_of_dead_letters() {
+    let check = |line: Value| {
+        let (broker, topic) = broker_with(&line["letter"]);
+        broker.create_topic("payments", 4).unwrap();
+        let brokers = broker.bootstrap();
+        let replay =
+            format!("dead-letters replay --topic {topic} --again --yes --json --brokers {brokers}");
+        let (code, result) = run_json(&mut keyway(&replay));
+        let found = json!({"code": code, "error": result["error"]["name"]});
+        assert_eq!(found, line["replayed"], "{}", line["name"]);
+
+        let header_of = |replayed: &keyway::Record| {
+            let mut headers = replayed.headers().unwrap();
+            let header = headers.find(|it| it.name() == Some("keyway.replay"));
+            json!(String::from_utf8_lossy(header.unwrap().value().unwrap()))
+        };
+        let headers = Vec::from_iter(broker.records("payments").unwrap().iter().map(header_of));
+        let expected = Vec::from_iter((code == 0).then(|| line["header"].clone()));
+        assert_eq!(headers, expected, "{}", line["name"]);
+    };
+    thread::scope(|scope| {
+        for line in read_jsonl_fixture("0.1.7/dead-letters.jsonl") {
             scope.spawn(move || check(line));
         }
     });

@@ -23,4 +23,5 @@ pub mod v0_1_3;
 pub mod v0_1_4;
 pub mod v0_1_5;
 pub mod v0_1_6;
+pub mod v0_1_7;
 pub mod watching;

@@ -17,4 +17,5 @@ mod v0_1_3;
 mod v0_1_4;
 mod v0_1_5;
 mod v0_1_6;
+mod v0_1_7;
 mod write;

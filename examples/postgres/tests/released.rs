@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use keyway::rdkafka::message::{Header, OwnedHeaders};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use keyway::{ClientConfig, Failure, Outcome, Output, Record};
+use keyway::{ClientConfig, Failure, Ordering, Outcome, Output, Record};
 use keyway_examples::Cluster;
 use keyway_postgres::database::configure;
 use keyway_postgres::receipts::Receipts;
@@ -17,8 +17,8 @@ use keyway_tests::postgres::Postgres;
 use serde_json::Value;
 
 use crate::TIMEOUT;
-use crate::handlers::{BALANCES, start, until_completed};
-use crate::schema::{RUNTIME, SCHEMA_0_1_6, Schema};
+use crate::handlers::{BALANCES, set_up, start, until_completed};
+use crate::schema::{RUNTIME, SCHEMA_0_1_6, SCHEMA_0_1_7, Schema};
 use crate::v0_1_5::SCHEMA;
 
 const ROWS: &str = include_str!("../../../compat/stored/0.1.5/postgres-rows.sql");
@@ -72,7 +72,7 @@ const REPLAYS: &str = include_str!("../../../compat/stored/0.1.6/replays.jsonl")
 const TOPIC_ID_0_1_6: &str = "2ae0cd2c5ebf484aba59255fe1b42756";
 
 /// Each payment's account, and its name in [`REPLAYS`] if it is a replay. The amount is 2 to the power of its offset.
-/// The release has read the first six.
+/// Releases 0.1.6 and 0.1.7 have each read the first six.
 const PAYMENTS_0_1_6: [(&str, Option<&str>); 10] = [
     ("floor", None),
     ("reset past", None),
@@ -89,15 +89,16 @@ const PAYMENTS_0_1_6: [(&str, Option<&str>); 10] = [
 /// After the first payment, the group `ledger` got this name and skipped one offset.
 const RENAMED_GROUP: &str = "bookkeeping";
 
-fn produce_payments(cluster: &Cluster) {
+/// `replays` is the file that has the payments' headers.
+fn produce_payments(cluster: &Cluster, payments: &[(&str, Option<&str>)], replays: &str) {
     let mut client = ClientConfig::new();
     client.set("bootstrap.servers", cluster.bootstrap());
     let producer: BaseProducer = client.create().unwrap();
-    for (offset, (account, replay)) in PAYMENTS_0_1_6.into_iter().enumerate() {
+    for (offset, (account, replay)) in payments.iter().copied().enumerate() {
         let cents = (1 << offset).to_string();
         let mut record = BaseRecord::to(cluster.topic()).key(account).payload(&cents);
         if let Some(name) = replay {
-            let mut lines = REPLAYS.lines().map(|it| it.parse::<Value>().unwrap());
+            let mut lines = replays.lines().map(|it| it.parse::<Value>().unwrap());
             let line = lines.find(|line| line["name"] == name).unwrap();
             record = record.headers(OwnedHeaders::new().insert(Header {
                 key: "keyway.replay",
@@ -120,12 +121,16 @@ fn stored_outputs(account: &str) -> Vec<Output> {
 
 #[test]
 fn receipts_of_0_1_6_return_their_outputs() {
+    assert_outputs_are_returned(SCHEMA_0_1_6, ROWS_0_1_6, TOPIC_ID_0_1_6);
+}
+
+fn assert_outputs_are_returned(tables: &str, rows: &str, stored_topic_id: &str) {
     for batch_max in [1, 16] {
         let cluster = Cluster::in_process("payments", 1).unwrap();
-        produce_payments(&cluster);
+        produce_payments(&cluster, &PAYMENTS_0_1_6, REPLAYS);
         let topic_id = u128::from_be_bytes(cluster.topic_id().unwrap().bytes());
-        let schema = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_6);
-        schema.query(&ROWS_0_1_6.replace(TOPIC_ID_0_1_6, &format!("{topic_id:032x}")));
+        let schema = Schema::with_tables(Postgres::shared(), tables);
+        schema.query(&rows.replace(stored_topic_id, &format!("{topic_id:032x}")));
         // The rows come from another server. Confirming before the upgrade shows that the upgrade is not taken for a restore.
         schema.query("SELECT confirm_receipts('ledger')");
         schema.query(keyway_receipts::SCHEMA);
@@ -197,4 +202,65 @@ fn receipts_of_0_1_6_return_their_outputs() {
         pruner.abort();
         RUNTIME.block_on(pruner).unwrap_err();
     }
+}
+
+// ---- 0.1.7 ----
+
+const ROWS_0_1_7: &str = include_str!("../../../compat/stored/0.1.7/postgres-rows.sql");
+const DEAD_LETTERS: &str = include_str!("../../../compat/stored/0.1.7/dead-letters.jsonl");
+
+/// The id that the topic has in [`ROWS_0_1_7`].
+const TOPIC_ID_0_1_7: &str = "5f880eb222764987bb406efbf176c05d";
+
+/// The time of the confirmation in [`ROWS_0_1_7`], in microseconds since 1970.
+const CONFIRMED_AT: i64 = 1_799_083_231_803_402;
+
+#[test]
+fn receipts_of_0_1_7_return_their_outputs() {
+    assert_outputs_are_returned(SCHEMA_0_1_7, ROWS_0_1_7, TOPIC_ID_0_1_7);
+}
+
+/// A member of 0.1.7 that runs through the upgrade sends the progress counter and the confirmation that it has seen last.
+#[test]
+fn member_of_0_1_7_still_detects_restores() {
+    let schema = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_7);
+    schema.query(ROWS_0_1_7);
+    // The rows come from another server, and `confirm_receipts` would replace the stored confirmation.
+    schema.query("UPDATE receipt_names SET history = receipts_history()");
+    schema.query(keyway_receipts::SCHEMA);
+    let (log, age_ms) = (
+        format!("ledger/{TOPIC_ID_0_1_7}/0.progress"),
+        TIMEOUT.as_millis(),
+    );
+    for (counter, confirmed_at, is_restored) in [
+        (1, CONFIRMED_AT, false),
+        (2, CONFIRMED_AT, true),
+        (2, CONFIRMED_AT - 1, false),
+    ] {
+        let request = format!("is_restored,ledger,{log},0,{counter},{confirmed_at},{age_ms}");
+        assert_eq!(
+            schema.query(&format!("SELECT unnest(keyway_receipts('{{{request}}}'))")),
+            [is_restored.to_string()],
+            "{request}"
+        );
+    }
+}
+
+/// Both replays are of one record. Without its mark the first would be applied, and the second skipped as a copy.
+#[test]
+fn replay_of_0_1_7_that_had_outputs_is_skipped() {
+    let (cluster, schema) = set_up();
+    let payments = [
+        ("marked", Some("headers: had outputs")),
+        ("unmarked", Some("headers: other cluster")),
+    ];
+    produce_payments(&cluster, &payments, DEAD_LETTERS);
+    let state = (schema.pool(schema.server.port()), Receipts::new("ledger"));
+    let engine = start(&cluster, "ledger", |builder| {
+        configure(builder)
+            .async_handler_with(state, ledger::book_one)
+            .ordering(Ordering::Partition)
+    });
+    until_completed(&engine, 2);
+    assert_eq!(schema.query(BALANCES), ["unmarked=2"]);
 }

@@ -15,6 +15,8 @@ use crate::TIMEOUT;
 
 pub(crate) const SCHEMA_0_1_6: &str =
     include_str!("../../../compat/stored/0.1.6/postgres-schema.sql");
+pub(crate) const SCHEMA_0_1_7: &str =
+    include_str!("../../../compat/stored/0.1.7/postgres-schema.sql");
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

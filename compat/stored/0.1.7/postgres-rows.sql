@@ -1,0 +1,15 @@
+INSERT INTO receipt_names VALUES ('ledger', '{ledger,bookkeeping}', '5/16385/00000001/7727003624723194838');
+INSERT INTO receipt_confirmations VALUES ('ledger', 1799083231803402);
+INSERT INTO receipt_commits VALUES ('ledger', 'payments:0', 'ledger/5f880eb222764987bb406efbf176c05d/0', 3);
+INSERT INTO receipt_progress VALUES ('ledger/5f880eb222764987bb406efbf176c05d/0.progress', 1);
+INSERT INTO floors VALUES ('ledger/5f880eb222764987bb406efbf176c05d/0', 1);
+INSERT INTO receipt_ranges VALUES ('ledger/5f880eb222764987bb406efbf176c05d/0', 2, 3);
+INSERT INTO receipts VALUES ('ledger/5f880eb222764987bb406efbf176c05d/0', 4);
+INSERT INTO receipts VALUES ('ledger/5f880eb222764987bb406efbf176c05d/0', 5);
+INSERT INTO receipts VALUES ('ledger/8f9e86929a918b8cffffffffffffffff/3.replayed', 0);
+INSERT INTO receipt_outputs VALUES ('ledger/5f880eb222764987bb406efbf176c05d/0', 4, '[{"topic":"booked","partition":2,"timestamp":1700000000000,"key":"cmVjZWlwdA==","value":"AP8=","headers":[["YQ==",""],["Yg==",null]]},{"topic":"ticks","partition":null,"timestamp":null,"key":null,"value":null,"headers":[]}]');
+INSERT INTO receipt_outputs VALUES ('ledger/5f880eb222764987bb406efbf176c05d/0', 5, '[{"topic":"booked","partition":2,"timestamp":1700000000000,"key":"cmVwbGF5","value":"AP8=","headers":[["YQ==",""],["Yg==",null]]},{"topic":"ticks","partition":null,"timestamp":null,"key":null,"value":null,"headers":[]}]');
+INSERT INTO accounts VALUES ('floor', 1);
+INSERT INTO accounts VALUES ('range', 4);
+INSERT INTO accounts VALUES ('receipt', 16);
+INSERT INTO accounts VALUES ('replay', 32);
