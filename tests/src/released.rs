@@ -38,14 +38,17 @@ pub static V0_1_5: Release = Release::new("0.1.5", "00cda36a3b0f");
 /// The first release with state descriptors and `keyway.replay`.
 pub static V0_1_6: Release = Release::new("0.1.6", "82171aede6d8");
 
+/// The first release with the short form of state descriptors, and the receipts' schema 3.
+pub static V0_1_7: Release = Release::new("0.1.7", "6bbb6edf4d8b");
+
 /// The last release.
-pub static LAST: &Release = &V0_1_6;
+pub static LAST: &Release = &V0_1_7;
 
 /// The last two releases, which are the only ones that tests of the part `upgrade` may use.
-pub static RECENT: [&Release; 2] = [&V0_1_5, &V0_1_6];
+pub static RECENT: [&Release; 2] = [&V0_1_6, &V0_1_7];
 
 /// The releases before those, oldest first. Their tests are in the part `legacy`.
-pub static LEGACY: [&Release; 4] = [&V0_1_1, &V0_1_2, &V0_1_3, &V0_1_4];
+pub static LEGACY: [&Release; 5] = [&V0_1_1, &V0_1_2, &V0_1_3, &V0_1_4, &V0_1_5];
 
 impl Release {
     const fn new(version: &'static str, commit: &'static str) -> Self {

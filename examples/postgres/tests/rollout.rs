@@ -1,11 +1,11 @@
-//! The manual's service beside that of release 0.1.6, in one group and one database.
+//! The manual's service beside those of the last two releases, in one group and one database.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use keyway_tests::postgres::Postgres;
-use keyway_tests::released::V0_1_6;
+use keyway_tests::released::{RECENT, Release};
 use keyway_tests::{command, wait};
 
 use crate::TIMEOUT;
@@ -40,18 +40,17 @@ fn join(program: &Path, ledger: &mut Ledger<'_>) -> Member {
 fn upgrade_and_rollback_under_load() {
     let new = std::env::var_os("KEYWAY_SQLX_SERVICE")
         .map_or_else(|| command::example_path("sqlx_payments"), PathBuf::from);
-    let (old, handler) = (
-        V0_1_6.sqlx_payments(),
-        Handler {
-            variant: Variant::Sqlx,
-            is_batched: false,
-        },
-    );
+    let [older, last] = RECENT.map(Release::sqlx_payments);
+    let handler = Handler {
+        variant: Variant::Sqlx,
+        is_batched: false,
+    };
     let mut ledger = Ledger::named(Postgres::shared(), handler, "payments".into());
     ledger.schema = Schema::with_tables(Postgres::shared(), "");
-    let mut running = join(&old, &mut ledger);
+    let mut running = join(&older, &mut ledger);
     assert_eq!(ledger.schema.query("SELECT receipts_version()"), ["2"]);
-    for program in [&new, &old] {
+    // The services have a fixed topic and group, so one rollout covers the upgrade from each release and the rollback to it.
+    for program in [&new, &last, &new, &older] {
         let previous = std::mem::replace(&mut running, join(program, &mut ledger));
         assert_eq!(ledger.schema.query("SELECT receipts_version()"), ["3"]);
         assert_eq!(

@@ -541,7 +541,7 @@ fn member_without_causal_delivery_is_a_trouble() {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn rollout_from_0_1_5_and_back_is_quiet() {
     assert_rollout_is_quiet(&released::V0_1_5);
 }
@@ -550,6 +550,12 @@ fn rollout_from_0_1_5_and_back_is_quiet() {
 #[ignore = "upgrade"]
 fn rollout_from_0_1_6_and_back_is_quiet() {
     assert_rollout_is_quiet(&released::V0_1_6);
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn rollout_from_0_1_7_and_back_is_quiet() {
+    assert_rollout_is_quiet(&released::V0_1_7);
 }
 
 fn assert_rollout_is_quiet(release: &released::Release) {

@@ -330,7 +330,7 @@ fn damaged_descriptor_counts_as_missing() {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn rollout_from_0_1_5_and_back_keeps_totals() {
     assert_rollout_keeps_totals(&released::V0_1_5, false);
 }
@@ -339,6 +339,12 @@ fn rollout_from_0_1_5_and_back_keeps_totals() {
 #[ignore = "upgrade"]
 fn rollout_from_0_1_6_and_back_keeps_totals() {
     assert_rollout_keeps_totals(&released::V0_1_6, true);
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn rollout_from_0_1_7_and_back_keeps_totals() {
+    assert_rollout_keeps_totals(&released::V0_1_7, true);
 }
 
 /// Members of both releases run the fault suite's fold, alone and beside each other.

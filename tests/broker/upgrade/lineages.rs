@@ -154,7 +154,7 @@ fn release_0_1_4_shares_lineages() {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_5_shares_lineages() {
     assert_takeovers_share_lineages(released::V0_1_5.keyway());
 }
@@ -163,6 +163,12 @@ fn release_0_1_5_shares_lineages() {
 #[ignore = "upgrade"]
 fn release_0_1_6_shares_lineages() {
     assert_takeovers_share_lineages(released::V0_1_6.keyway());
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_7_shares_lineages() {
+    assert_takeovers_share_lineages(released::V0_1_7.keyway());
 }
 
 fn assert_takeovers_share_lineages(previous: &Path) {

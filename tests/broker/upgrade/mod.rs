@@ -51,6 +51,7 @@ fn recent_releases_build() {
 #[ignore = "legacy"]
 fn legacy_releases_build() {
     assert_commands_run(&released::LEGACY);
+    assert!(released::V0_1_5.fault_member().exists());
 }
 
 fn assert_commands_run(releases: &[&released::Release]) {
@@ -150,7 +151,7 @@ fn rollback_and_upgrade_replay_nothing() {
 
 // check: consumer-protocol
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_5_replays_nothing() {
     assert_takeovers_replay_nothing(released::V0_1_5.keyway(), MapFormat::Compact);
 }
@@ -160,6 +161,13 @@ fn release_0_1_5_replays_nothing() {
 #[ignore = "upgrade"]
 fn release_0_1_6_replays_nothing() {
     assert_takeovers_replay_nothing(released::V0_1_6.keyway(), MapFormat::Compact);
+}
+
+// check: consumer-protocol
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_7_replays_nothing() {
+    assert_takeovers_replay_nothing(released::V0_1_7.keyway(), MapFormat::Compact);
 }
 
 /// Lets a release take over and hand back, with a stuck key and a rider. `format` is its default.

@@ -20,7 +20,7 @@ fn release_0_1_4_repeats_no_output() {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_5_repeats_no_output() {
     assert_takeovers_repeat_no_output(released::V0_1_5.keyway());
 }
@@ -29,6 +29,12 @@ fn release_0_1_5_repeats_no_output() {
 #[ignore = "upgrade"]
 fn release_0_1_6_repeats_no_output() {
     assert_takeovers_repeat_no_output(released::V0_1_6.keyway());
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_7_repeats_no_output() {
+    assert_takeovers_repeat_no_output(released::V0_1_7.keyway());
 }
 
 fn assert_takeovers_repeat_no_output(previous: &Path) {

@@ -110,7 +110,7 @@ fn release_0_1_4_shares_rider_ledger_and_tenants() {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_5_shares_rider_ledger_and_tenants() {
     assert_takeovers_keep_state(released::V0_1_5.keyway());
 }
@@ -119,6 +119,12 @@ fn release_0_1_5_shares_rider_ledger_and_tenants() {
 #[ignore = "upgrade"]
 fn release_0_1_6_shares_rider_ledger_and_tenants() {
     assert_takeovers_keep_state(released::V0_1_6.keyway());
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_7_shares_rider_ledger_and_tenants() {
+    assert_takeovers_keep_state(released::V0_1_7.keyway());
 }
 
 fn assert_takeovers_keep_state(previous: &Path) {
