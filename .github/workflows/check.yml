@@ -14,13 +14,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [default, upgrade, faults, packaging, legacy, brokers, storms, receipts, interop, simulations, long, smoke, costs]
+        part: [default, upgrade, faults, packaging, legacy, brokers, storms, receipts, interop, simulations, policy, long, smoke, costs]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
-          # `upgrade`, `legacy` and `costs` build earlier releases from the history.
+          # `upgrade`, `legacy`, `policy` and `costs` build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: Swatinem/rust-cache@v2

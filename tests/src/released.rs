@@ -1,7 +1,10 @@
 //! The commands and benchmarks of earlier releases, built from this repository's history.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::fs;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -87,7 +90,25 @@ impl Release {
         self.program(("examples/postgres", "sqlx/main.rs"), "sqlx-payments")
     }
 
-    /// `source` is a package's folder, and the program's file in it.
+    /// Returns the path of today's `policy-runner`, built against the release.
+    pub fn policy_runner(&self) -> PathBuf {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("policy/runner");
+        let files = fs::read_dir(&folder).expect("the runner's folder");
+        let sources = files.map(|file| fs::read(file?.path()));
+        let sources: io::Result<BTreeSet<_>> = sources.collect();
+        // A change to the sources needs a new build.
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let hash = hasher.hash_one(sources.expect("the runner's sources"));
+        let main = folder.join("main.rs").display().to_string();
+        self.program(("tests", &main), &format!("policy-runner-{hash:x}"))
+    }
+
+    /// Returns the release's number, such as `0.1.7`.
+    pub fn version(&self) -> &'static str {
+        self.version
+    }
+
+    /// `source` is a package's folder, and the path of the program's file from there.
     fn program(&self, source: (&str, &str), name: &str) -> PathBuf {
         let name = format!("{name}-{}", self.commit);
         let path = profile_dir().join("examples").join(&name);

@@ -1,0 +1,7 @@
+//! Searches for faults of the failure policy, with the real engine on the test clock. `README.md` describes each search.
+
+mod draw;
+mod last_release;
+mod process;
+#[path = "runner/scenario.rs"]
+mod scenario;
