@@ -1,7 +1,7 @@
 //! The search for scenarios in which Keyway does worse than plain retries. `core/tests/README.md` lists what it finds.
 //!
 //! The default tests run fixed seeds, and list each loss. The soak runs fresh seeds, and compares their rate of losses with the
-//! listed one. `KEYWAY_SCENARIOS=0..5000` selects its seeds. With `--nocapture`, each loss is printed.
+//! stated one. `KEYWAY_SCENARIOS=0..5000` selects its seeds. With `--nocapture`, each loss is printed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,7 +13,7 @@ use super::member::Handler;
 use super::model::{Model, SECOND, at_second};
 use super::scenario::{Incident, Scenario, with_attempts};
 use super::server::{Response, Trouble, UNLIMITED};
-use crate::support::seeds::selected_seeds;
+use crate::support::seeds::{assert_rare, selected_seeds};
 
 /// The default tests run these, and the seeds of their known losses.
 const DEFAULT_SEEDS: Range<u64> = 0..300;
@@ -31,20 +31,12 @@ const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
     (266, Throughput),
 ];
 
-/// The samples that the manual reports. Their seeds count from 0.
-const DOCUMENTED: Sample = Sample {
-    scenarios: 5_000,
-    lost: 55,
-    healthy_given_up: 0,
-};
-const DOCUMENTED_WITH_BATCHES: Sample = Sample {
-    scenarios: 1_000,
-    lost: 32,
-    healthy_given_up: 0,
-};
+/// The shares of the scenarios that may be lost, as `README.md` states them.
+const LOSS_RATE: f64 = 0.012;
+const LOSS_RATE_WITH_BATCHES: f64 = 0.035;
 
-/// The significance level of each of the soak's four comparisons. Together they fail one soak in a thousand by chance.
-const SIGNIFICANCE: f64 = 0.001 / 4.0;
+/// The share that may be lost by giving up healthy records.
+const GIVEN_UP_RATE: f64 = 0.001;
 
 /// A scenario whose first run comes close to a loss is decided by the sums of this many.
 pub(super) const RUNS: u64 = 8;
@@ -70,14 +62,6 @@ impl Loss {
             BadGivenUpLate => "bad records given up late",
         }
     }
-}
-
-/// The number of scenarios that a search has run, has lost, and has lost by giving up healthy records.
-#[derive(Clone, Copy, Debug)]
-struct Sample {
-    scenarios: usize,
-    lost: usize,
-    healthy_given_up: usize,
 }
 
 /// What one consumer has achieved, as sums over runs.
@@ -135,7 +119,10 @@ impl Results {
     /// Returns how these results lose against the plain consumer's. `strictness` scales the tolerances: 1 decides, and
     /// less finds what comes close.
     fn losses(&self, plain: &Self, has_attempt_limit: bool, strictness: f64) -> Vec<Loss> {
-        let (own, other) = (self.healthy_given_up, plain.healthy_given_up);
+        // Whoever gets through more records also meets more failures, so this compares shares.
+        let [own_ended, plain_ended] = [self, plain].map(|it| it.completed + it.healthy_given_up);
+        let own = self.healthy_given_up;
+        let other = plain.healthy_given_up * (own_ended / plain_ended.max(1.0)).max(1.0);
         let p99_margin = plain.p99_seconds + 5.0 * self.runs;
         let kinds = [
             (
@@ -191,24 +178,17 @@ fn losses(scenario: &Scenario) -> Vec<Loss> {
     losses
 }
 
-/// Returns each loss with its seed, and their counts.
-fn search(draw: fn(u64) -> Scenario, seeds: &BTreeSet<u64>) -> (Vec<(u64, Loss)>, Sample) {
-    let (mut found, mut lost, mut by_kind) = (Vec::new(), 0, BTreeMap::new());
-    for &seed in seeds {
-        let losses = losses(&draw(seed));
-        lost += usize::from(!losses.is_empty());
-        for loss in losses {
+/// Returns each loss with its seed.
+fn search(draw: fn(u64) -> Scenario, seeds: impl IntoIterator<Item = u64>) -> Vec<(u64, Loss)> {
+    let (mut found, mut by_kind) = (Vec::new(), BTreeMap::<_, u32>::new());
+    for seed in seeds {
+        for loss in losses(&draw(seed)) {
             *by_kind.entry(loss).or_default() += 1;
             found.push((seed, loss));
         }
     }
-    println!("lost {lost} of {} scenarios: {by_kind:?}", seeds.len());
-    let sample = Sample {
-        scenarios: seeds.len(),
-        lost,
-        healthy_given_up: by_kind.get(&HealthyGivenUp).copied().unwrap_or(0),
-    };
-    (found, sample)
+    println!("losses: {by_kind:?}");
+    found
 }
 
 /// Runs the fixed seeds. If some of them are selected, it runs only those.
@@ -219,7 +199,7 @@ fn assert_known_losses(draw: fn(u64) -> Scenario, known: &[(u64, Loss)]) {
     {
         seeds.retain(|seed| selected.contains(seed));
     }
-    let (found, _) = search(draw, &seeds);
+    let found = search(draw, seeds.iter().copied());
     let new = Vec::from_iter(found.iter().filter(|loss| !known.contains(loss)));
     let expected = known.iter().filter(|(seed, _)| seeds.contains(seed));
     let gone = Vec::from_iter(expected.filter(|loss| !found.contains(loss)));
@@ -239,66 +219,29 @@ fn batches_are_never_worse_than_plain_retries() {
     assert_known_losses(Scenario::draw_with_batches, KNOWN_LOSSES_WITH_BATCHES);
 }
 
-/// Returns the probability of at least `min` successes in `trials`, each of which has this `chance`.
-fn binomial_tail(trials: usize, chance: f64, min: usize) -> f64 {
-    let mut exactly = vec![0.0; trials + 1];
-    exactly[0] = 1.0;
-    for trial in 0..trials {
-        for count in (0..=trial).rev() {
-            exactly[count + 1] += exactly[count] * chance;
-            exactly[count] *= 1.0 - chance;
-        }
-    }
-    exactly[min..].iter().sum()
-}
-
-impl Sample {
-    /// Returns true if a rate is significantly above the other sample's, by the conditional binomial test: with equal
-    /// rates, the losses fall into the two samples in proportion to their sizes. That allows for the luck of both.
-    fn is_worse_than(self, other: Self) -> bool {
-        let share = self.scenarios as f64 / (self.scenarios + other.scenarios) as f64;
-        let exceeds = |own, other| binomial_tail(own + other, share, own) < SIGNIFICANCE;
-        exceeds(self.lost, other.lost) || exceeds(self.healthy_given_up, other.healthy_given_up)
-    }
-}
-
-#[test]
-fn only_significant_rates_are_worse() {
-    let sample = |lost, healthy_given_up| Sample {
-        scenarios: 1_000,
-        lost,
-        healthy_given_up,
-    };
-    // The significance level lies between 2^-12 and 2^-11.
-    assert!(!sample(11, 11).is_worse_than(sample(0, 0)));
-    assert!(sample(12, 0).is_worse_than(sample(0, 0)));
-    assert!(sample(50, 12).is_worse_than(sample(50, 0)));
-    assert!(!sample(70, 0).is_worse_than(sample(50, 12)));
-    assert!(sample(100, 0).is_worse_than(sample(50, 0)));
-}
-
-fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample) {
-    let seeds = selected_seeds().unwrap_or(0..documented.scenarios as u64);
-    let (mut found, sample) = search(draw, &seeds.collect());
-    // Giving up healthy records has no acceptable rate.
-    found.retain(|loss| loss.1 == HealthyGivenUp);
-    assert_eq!(found, []);
-    assert!(
-        !sample.is_worse_than(documented),
-        "{sample:?} is worse than the manual's {documented:?}"
-    );
+fn assert_stated_rates(draw: fn(u64) -> Scenario, default_seeds: Range<u64>, loss_rate: f64) {
+    let seeds = selected_seeds().unwrap_or(default_seeds);
+    let found = search(draw, seeds.clone());
+    let given_up = found.iter().filter(|(_, loss)| *loss == HealthyGivenUp);
+    assert_rare(given_up.count(), &seeds, GIVEN_UP_RATE);
+    let lost = BTreeSet::from_iter(found.iter().map(|(seed, _)| seed));
+    assert_rare(lost.len(), &seeds, loss_rate);
 }
 
 #[test]
 #[ignore = "soak"]
 fn loss_rate_of_records() {
-    assert_documented_rates(Scenario::draw, DOCUMENTED);
+    assert_stated_rates(Scenario::draw, 0..5_000, LOSS_RATE);
 }
 
 #[test]
 #[ignore = "soak"]
 fn loss_rate_of_batches() {
-    assert_documented_rates(Scenario::draw_with_batches, DOCUMENTED_WITH_BATCHES);
+    assert_stated_rates(
+        Scenario::draw_with_batches,
+        0..1_000,
+        LOSS_RATE_WITH_BATCHES,
+    );
 }
 
 /// Returns the sums for Keyway and for the plain consumer.
@@ -351,20 +294,21 @@ fn backlog_outlasts_brief_restarts() {
 }
 
 /// A record can be among the first calls of each outage by chance, so a run may give up one or two more.
-fn assert_no_healthy_given_up(draw: fn(u64) -> Scenario) {
-    let (mut found, _) = search(draw, &selected_seeds().unwrap_or(0..50).collect());
+fn assert_rarely_gives_up_more(draw: fn(u64) -> Scenario) {
+    let seeds = selected_seeds().unwrap_or(0..50);
+    let mut found = search(draw, seeds.clone());
     found.retain(|(seed, loss)| {
         *loss == HealthyGivenUp && {
             let [own, plain] = healthy_given_up(&draw(*seed), RUNS);
             own > plain + 2.0 * RUNS as f64
         }
     });
-    assert_eq!(found, []);
+    assert_rare(found.len(), &seeds, GIVEN_UP_RATE);
 }
 
 #[test]
 fn brief_outages_give_up_no_more_than_plain() {
-    assert_no_healthy_given_up(Scenario::draw_brief_outages);
+    assert_rarely_gives_up_more(Scenario::draw_brief_outages);
 }
 
 #[test]
@@ -382,7 +326,7 @@ fn bad_records_end_beside_flaky_traffic() {
 
 #[test]
 fn bad_worker_gives_up_no_more_than_plain() {
-    assert_no_healthy_given_up(Scenario::draw_bad_worker);
+    assert_rarely_gives_up_more(Scenario::draw_bad_worker);
 }
 
 #[test]

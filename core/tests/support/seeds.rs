@@ -35,6 +35,11 @@ pub(crate) fn selected_seeds() -> Option<Range<u64>> {
 #[track_caller]
 pub(crate) fn assert_rare(found: usize, seeds: &Range<u64>, share: f64) {
     let expected = (seeds.end - seeds.start) as f64 * share;
+    let test = std::thread::current();
+    println!(
+        "{}: {found} of {seeds:?}, at a stated share of {share}",
+        test.name().unwrap_or_default()
+    );
     assert!(
         found as f64 <= expected + 4.0 * expected.sqrt(),
         "{found} of {seeds:?}"
