@@ -23,11 +23,15 @@ const POLICY: CircuitPolicy = CircuitPolicy {
     probes: 1,
 };
 
-fn with_circuit(mut config: Config<u64>) -> Fixture {
+fn with_circuit(config: Config<u64>) -> Fixture {
+    with_circuit_then(config, Exhausted::Skip)
+}
+
+fn with_circuit_then(mut config: Config<u64>, exhausted: Exhausted) -> Fixture {
     config.routes[0].circuit = Some(POLICY);
     config.routes[0].retry = RetryPolicy {
         attempts: NonZeroU32::new(3),
-        exhausted: Exhausted::Skip,
+        exhausted,
         ..RetryPolicy::fixed(SECOND)
     };
     // As in the engine, an open time that the user has chosen is not cut short.
@@ -51,7 +55,10 @@ fn arrive(fixture: &mut Fixture, offsets: std::ops::Range<i64>) {
 
 /// Returns a fixture in which four records have failed in sequence. The fourth failure has opened the breaker.
 fn with_open_breaker(config: Config<u64>) -> Fixture {
-    let mut fixture = with_circuit(config);
+    open_breaker(with_circuit(config))
+}
+
+fn open_breaker(mut fixture: Fixture) -> Fixture {
     arrive(&mut fixture, 0..4);
     for offset in 0..4 {
         assert!(fixture.circuit_states.is_empty());
@@ -459,15 +466,32 @@ fn repeated_failures_open_breaker() {
     assert!(is_open(&fixture));
 }
 
-#[test]
-fn failure_after_success_is_not_refunded() {
-    let mut fixture = with_open_breaker(pool(8));
+/// Returns a fixture in which four records have failed after a successful probe, and the first of them twice.
+fn after_failures_beside_a_success(exhausted: Exhausted) -> Fixture {
+    let mut fixture = open_breaker(with_circuit_then(pool(8), exhausted));
     arrive(&mut fixture, 4..5);
     fixture.advance_clock(OPEN_TIME);
     fixture.done(&[4]);
     (0..4).for_each(|offset| fixture.fail(&[offset]));
     fixture.advance_clock(SECOND);
     fixture.fail(&[0]);
+    fixture
+}
+
+#[test]
+fn blockage_opens_breaker_at_last_attempt() {
+    let mut fixture = after_failures_beside_a_success(Exhausted::Skip);
+    (1..4).for_each(|offset| fixture.fail(&[offset]));
+    assert!(!is_open(&fixture));
+    fixture.advance_clock(SECOND);
+    fixture.fail(&[0]);
+    assert!(is_open(&fixture));
+    assert_eq!(fixture.skipped, [(0, 3)]);
+}
+
+#[test]
+fn failure_after_success_is_not_refunded() {
+    let mut fixture = after_failures_beside_a_success(Exhausted::Hold);
     assert!(is_open(&fixture));
     (1..4).for_each(|offset| fixture.return_unstarted(&[offset]));
     fixture.advance_clock(OPEN_TIME);

@@ -8,7 +8,7 @@ use crate::base::{LetterBound, Timestamp};
 /// The rate limit on a route's dead letters: a fixed window that starts with its first dead letter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeadLetterLimiter {
-    bound: LetterBound,
+    pub(super) bound: LetterBound,
     period_ends: Timestamp,
     /// Dead letters requested in the current period, those over the limit included.
     requested: u64,

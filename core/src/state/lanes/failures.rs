@@ -128,6 +128,10 @@ impl<P> Lane<P> {
                 successes: self.failures[index].successes,
                 spared: self.failures[index].spared,
                 count: self.failures[index].count,
+                has_new_successor: self
+                    .waiting
+                    .front()
+                    .is_some_and(|next| self.failure_index(next.task.at.offset).is_err()),
             }),
         }
     }

@@ -1,0 +1,185 @@
+//! Bad records that block every key never stop a route for good, and an outage that looks like them costs little.
+
+use keyway_core::Adaptive::Off;
+use keyway_core::{CircuitPolicy, Exhausted, Timestamp};
+
+use super::faults::Proxy;
+use super::member::{Handler, Settings};
+use super::model::{Model, SECOND, UNIQUE};
+use super::outages::{live, max_latency};
+use super::scenario::{command_defaults, downtimes, with_attempts};
+use super::server::{Response, Trouble, UNLIMITED};
+use crate::support::seeds::{Dice, selected_seeds};
+
+/// A backlog that is not done after this many seconds has stalled.
+const FOR_EVER: u32 = 6 * 3_600;
+
+/// The settings of `keyway run --handler http:.. --dead-letter ..`.
+fn command() -> Settings {
+    let mut settings = command_defaults(16);
+    settings.retry = with_attempts(5);
+    settings.retry.exhausted = Exhausted::DeadLetter;
+    settings.limits_dead_letters = true;
+    settings
+}
+
+/// Returns a model with these records stored, each with its key and whether it is bad.
+fn stored(settings: Settings, records: impl Iterator<Item = (u32, bool)>, seed: u64) -> Model {
+    let mut model = Model::seeded(UNLIMITED, 10, seed);
+    (model.settings, model.trouble) = (settings, Some(Trouble::Fails));
+    let records = records.map(|(key, is_bad)| (Timestamp::ZERO, key, is_bad));
+    model.script(records.collect());
+    model
+}
+
+fn healthy_given_up(model: &Model) -> usize {
+    model.given_up.iter().filter(|(it, _)| !it.is_bad).count()
+}
+
+/// Runs until each healthy record has succeeded. Returns false if that never happens.
+fn ends(model: &mut Model) -> bool {
+    let mut ends = std::iter::successors(Some(300), |end| (*end < FOR_EVER).then_some(2 * end));
+    ends.any(|end| max_latency(model.run_until(end), end).is_finite())
+}
+
+/// This allows no loss.
+#[test]
+fn backlog_with_few_bad_records_ends() {
+    let mut stalled = Vec::new();
+    for seed in selected_seeds().unwrap_or(0..60) {
+        let dice = &mut Dice(seed << 20 | 1 << 16);
+        let (keys, share) = (
+            dice.pick(&[5, 8, 12, 30, 100, 200]),
+            dice.pick(&[0.01, 0.03]),
+        );
+        let mut settings = Settings {
+            retry: with_attempts(dice.pick(&[3, 5, 10])),
+            has_tenants: dice.fraction() < 0.25,
+            batch: (dice.fraction() < 0.25).then_some(10),
+            limits_dead_letters: dice.fraction() < 0.5,
+            ..command()
+        };
+        if settings.limits_dead_letters {
+            settings.retry.exhausted = Exhausted::DeadLetter;
+        }
+        if dice.fraction() < 0.5 {
+            (settings.handler, settings.circuit) =
+                (Handler::Library, Some(CircuitPolicy::default()));
+        }
+        let response = dice.pick(&[Response::Error, Response::Error, Response::BadGateway]);
+        let records = (0..(100 * keys).min(4_000)).map(|n| (n % keys, dice.fraction() < share));
+        let mut model = stored(settings, records, seed);
+        model.latency = dice.pick(&[1, 1, 5, 20]) * SECOND / 100;
+        let took = dice.pick(&[SECOND / 500, model.latency]);
+        model.trouble = Some(Trouble::GetsAfter(response, took));
+        if !ends(model.join(16, Off)) {
+            let lost = healthy_given_up(&model);
+            stalled.push(format!("seed {seed}: {keys} keys, {share} get {response:?}, {lost} healthy given up, {settings:?}"));
+        }
+    }
+    assert!(stalled.is_empty(), "{}", stalled.join("\n"));
+}
+
+/// Each key begins with a bad record, as after a restart during a blockage.
+#[test]
+fn new_owner_frees_blocked_keys() {
+    for keys in [5, 30, 200] {
+        for exhausted in [Exhausted::DeadLetter, Exhausted::Skip] {
+            let mut settings = command();
+            settings.retry.exhausted = exhausted;
+            let mut model = stored(settings, (0..5 * keys).map(|n| (n % keys, n < keys)), 1);
+            let has_ended = ends(model.join(16, Off));
+            // A skipped record can't be replayed, so none is given up without evidence.
+            if exhausted == Exhausted::Skip {
+                assert_eq!((has_ended, model.given_up.len()), (false, 0), "{keys} keys");
+            } else {
+                assert!(has_ended, "{keys} keys");
+            }
+        }
+    }
+}
+
+#[test]
+fn outage_at_start_gives_up_three() {
+    for keys in [30, UNIQUE] {
+        for (proxy, expected) in [
+            (Proxy::RespondsWith500, 3),
+            (Proxy::RespondsWith502, 3),
+            (Proxy::None, 0),
+        ] {
+            let mut model = stored(command(), (0..1_000).map(|n| (n % keys, false)), 1);
+            model.faults.downtimes = downtimes((0.0, 0.0, 1), 3_600.0, 1.0);
+            model.faults.proxy = proxy;
+            let given_up = &model.join(16, Off).run_until(3_700).given_up;
+            let times = Vec::from_iter(given_up.iter().map(|(_, at)| *at));
+            assert_eq!(times.len(), expected, "{keys} keys, {proxy:?}");
+            for (pair, minutes) in times.windows(2).zip([1, 2]) {
+                assert!(pair[1].since(pair[0]) >= minutes * 60 * SECOND);
+            }
+        }
+    }
+}
+
+#[test]
+fn clean_outage_of_an_hour_gives_up_nothing() {
+    for keys in [10, 30, 200, UNIQUE] {
+        for proxy in [
+            Proxy::RespondsWith500,
+            Proxy::RespondsWith502,
+            Proxy::DropsPackets,
+        ] {
+            // Ten keys make one batch, and so too few calls for the breaker.
+            let batch = (keys > 10).then_some(10);
+            for (has_tenants, batch) in [(false, None), (true, None), (false, batch)] {
+                let settings = Settings {
+                    has_tenants,
+                    batch,
+                    ..command()
+                };
+                let mut model = live(settings, (20.0, keys, 120), 100, 1);
+                model.faults.downtimes = downtimes((10.0, 0.0, 1), 3_600.0, 1.0);
+                model.faults.proxy = proxy;
+                let given_up = model.join(16, Off).run_until(3_800).given_up.len();
+                assert_eq!(given_up, 0, "{keys} keys, {proxy:?}, {settings:?}");
+            }
+        }
+    }
+}
+
+/// Every record has failed beside a success, and no key has another that could show the outage.
+#[test]
+fn trials_without_a_next_record_are_few() {
+    let mut model = stored(command(), (0..500).map(|key| (key, false)), 1);
+    model.faults.proxy = Proxy::RespondsWith500;
+    model.settings.limits_dead_letters = false;
+    // After the first outage, the breaker tolerates the second one's first failures.
+    model.faults.downtimes = downtimes((0.02, 0.0, 1), 0.1, 1.0);
+    model
+        .faults
+        .downtimes
+        .extend(downtimes((0.25, 0.0, 1), 0.9, 1.0));
+    model
+        .faults
+        .downtimes
+        .extend(downtimes((1.2, 0.0, 1), 3_600.0, 1.0));
+    let given_up = healthy_given_up(model.join(16, Off).run_until(3_600));
+    assert!((1..=8).contains(&given_up), "{given_up}");
+}
+
+/// Without a breaker, only the limit of 20 dead letters in a row stops it.
+#[test]
+fn bug_in_every_record_stops_at_the_limit() {
+    for keys in [10, 30, 1_000] {
+        for from in [0.0, 1.0] {
+            let settings = Settings {
+                circuit: None,
+                ..command()
+            };
+            let mut model = stored(settings, (0..3_000).map(|n| (n % keys, false)), 1);
+            model.faults.proxy = Proxy::RespondsWith500;
+            model.faults.downtimes = downtimes((from, 0.0, 1), 4_000.0, 1.0);
+            let given_up = healthy_given_up(model.join(16, Off).run_until(3_600));
+            assert_eq!(given_up, 20, "{keys} keys, from {from} s");
+        }
+    }
+}
