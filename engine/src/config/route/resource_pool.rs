@@ -11,7 +11,8 @@
 //! ```
 //!
 //! When all workers are busy, the only idle value is the one that has just failed, and it would fail the whole backlog. So an
-//! outlier is *ejected*, as in a load balancer: only a first attempt tries it again, with exponential backoff.
+//! outlier is *ejected*, as in a load balancer: it is tried again with exponential backoff, by a record that has not just failed on it.
+//! That includes retries, since after an outage there may be nothing else.
 //!
 //! A value that has been idle since before a failure becomes *dormant*. Its connection may be stale, so that a call fails or hangs,
 //! while the value that has just failed may have reconnected. So a dormant value is used only in place of a new one, or of one

@@ -73,7 +73,7 @@ impl<S> State<S> {
         }
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
         let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
-        let index = match self.last_usable(!avoided.is_empty(), now) {
+        let index = match self.last_usable(is_other, now) {
             Some(index) => index,
             None if in_use > 0 && now < deadline && self.fallback.is_none() => return Choice::Wait,
             // Bad records may have ejected a healthy value.
@@ -105,15 +105,16 @@ impl<S> State<S> {
         self.dormant.extend(self.healthy.drain(..count));
     }
 
-    /// Returns the index of the value that failed last and is not ejected.
+    /// Returns the index of the value that failed last and is not ejected. An ejection never expires for a record that has just
+    /// failed on that value, for which `is_other` is false.
+    ///
     /// After an outage each value may fail once more, so taking them in turn would delay the recovery.
-    fn last_usable(&self, is_retry: bool, now: Timestamp) -> Option<usize> {
+    fn last_usable(&self, is_other: impl Fn(&usize) -> bool, now: Timestamp) -> Option<usize> {
         let is_usable = |index: &usize| {
             let ejection = self.failed[*index]
                 .ejection
                 .filter(|_| self.has_few_failing());
-            ejection
-                .is_none_or(|ejection| !is_retry && now.since(ejection.since) >= ejection.length)
+            ejection.is_none_or(|it| is_other(index) && now.since(it.since) >= it.length)
         };
         (0..self.failed.len()).rfind(is_usable)
     }

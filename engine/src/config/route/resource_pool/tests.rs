@@ -173,7 +173,7 @@ fn outlier_is_tried_with_backoff() {
         26
     );
     fixture.advance(MAX_EJECTION);
-    assert!(!fixture.try_fail(0), "a retry does not try it");
+    assert!(!fixture.try_fail(0), "its own retry does not try it");
     assert_eq!(
         fixture
             .pool
@@ -184,6 +184,35 @@ fn outlier_is_tried_with_backoff() {
         fixture.try_fail(30_001) && fixture.try_fail(30_002),
         "it has recovered"
     );
+}
+
+/// After an outage, every waiting record has failed once.
+#[test]
+fn expired_ejection_admits_the_retry_of_another_value() {
+    for concurrency in [2, 4, 16] {
+        let (fixture, mut in_use) = Fixture::new(concurrency, 1);
+        let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+        let retry = [fixture.record(9)];
+        let mut state = pool.lock();
+        state.record_failure(
+            &mut in_use[0],
+            Evidence::Failure,
+            [retry[0].position()],
+            clock.now(),
+        );
+        state.record_success(&mut in_use[0], []);
+        drop(state);
+        assert!((0..3).all(|offset| fixture.try_fail(offset)));
+        let waits = || {
+            matches!(
+                pool.lock().choose(&retry, clock.now(), clock.now()),
+                Choice::Wait
+            )
+        };
+        assert!(waits());
+        fixture.advance(MIN_EJECTION);
+        assert!(!waits(), "{concurrency}");
+    }
 }
 
 #[test]
