@@ -62,6 +62,18 @@ fn table_names_work_as_variables() {
 }
 
 #[test]
+fn strict_retries_in_each_spelling() {
+    for (variables, file) in [
+        (&[("KEYWAY_RETRY_STRICT", "true")][..], "retry = 3"),
+        (&[], "retry = 3\nretry-strict = true"),
+        (&[], "[retry]\nattempts = 3\nstrict = true"),
+    ] {
+        let (_, shown) = run_config("show", variables, Some(file));
+        assert_values(&shown, &[("options/retry-strict", "true")]);
+    }
+}
+
+#[test]
 fn conflicting_spellings_are_reported() {
     let url = ("KEYWAY_HANDLER_URL", "http://api/");
     let (code, shown) = run_config("show", &[url, ("KEYWAY_HANDLER_EXEC", "cat")], None);

@@ -27,6 +27,20 @@ fn refused_connections_use_attempts_only_without_a_breaker() {
     assert_eq!(counts, [2, 1]);
 }
 
+/// The breaker opens at the second failure, so the others are those of probes.
+#[test]
+fn strict_attempts_are_calls() {
+    for response in ["500 Internal Server Error", "503 Service Unavailable"] {
+        let server = Server::start(move |_| response.to_owned());
+        let options = "--circuit 50%/2 --retry 1ms,1,1ms,3 --retry-strict --dead-letter dead";
+        let (_, events) = server
+            .run(&format!("{options} --generate 4,4,1 --records 4"))
+            .success();
+        let counts = ["start", "dead"].map(|kind| count_events(&events, kind));
+        assert_eq!(counts, [12, 4], "{response}");
+    }
+}
+
 #[test]
 fn crashing_record_is_the_only_dead_letter() {
     for response in [CLOSE_AFTER, "502 Bad Gateway", "503 Service Unavailable"] {

@@ -6,3 +6,4 @@ mod last_release;
 mod process;
 #[path = "runner/scenario.rs"]
 mod scenario;
+mod strict;

@@ -133,6 +133,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "INITIAL,FACTOR,MAX,ATTEMPTS|ATTEMPTS", value_parser = parse::retry)]
     pub(crate) retry: Option<Retries>,
 
+    /// Let each error of a call for one record use an attempt: also in an outage, as a probe, for a 503 without Retry-After,
+    /// and during a stop or a rebalance. The circuit breaker then only pauses calls. Overload, a postponement, a refused
+    /// connection and a batch that fails as a whole are treated as without it
+    #[arg(long)]
+    pub(crate) retry_strict: bool,
+
     /// Dead-letter topic (DLQ) for records whose last attempt has failed (see --retry). Headers that begin with
     /// keyway.dlq describe the failure. The record is complete when the broker has acknowledged the dead letter
     #[arg(long, value_name = "TOPIC")]

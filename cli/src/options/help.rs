@@ -62,6 +62,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
     ]),
     ("Failures", &[
         ("retry", "Max attempts, or a backoff like 1s,2,1m,5"),
+        ("retry-strict", "Count every error as an attempt"),
         ("circuit", "Circuit breaker, like 50%/20, or off"),
         ("dead-letter", "Dead-letter topic (DLQ)"),
         ("dead-letter-form", "Where the failure metadata goes"),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway::{Builder, Causal, CommitMode, DeadLetters, Exhausted, Route};
+use keyway::{Builder, Causal, CommitMode, DeadLetters, Exhausted, Retry, Route};
 
 use super::args::{self, DeadLetterForm, MapFormat, MapsWithoutEpoch, Ordering};
 use super::guard::Guard;
@@ -211,11 +211,16 @@ fn causal(args: &args::Args) -> Result<Causal, CliError> {
 
 /// Sets the retry policy and what happens after the last attempt.
 fn with_retry(args: &args::Args, guard: &Guard, route: Route) -> Result<Route, CliError> {
+    let with_strict = |policy: Retry| {
+        if args.retry_strict {
+            policy.strict()
+        } else {
+            policy
+        }
+    };
     let Some(topic) = &args.dead_letter else {
-        return Ok(match args.retry {
-            Some(retry) => route.retry(retry.policy),
-            None => route,
-        });
+        let policy = args.retry.map(|retry| retry.policy).unwrap_or_default();
+        return Ok(route.retry(with_strict(policy)));
     };
     let retry = args.retry.unwrap_or_else(Retries::with_dead_letter_default);
     if retry.attempts == 0 {
@@ -228,6 +233,6 @@ fn with_retry(args: &args::Args, guard: &Guard, route: Route) -> Result<Route, C
         DeadLetterForm::Envelope => DeadLetters::envelope(topic),
     };
     Ok(route
-        .retry(retry.policy.then(Exhausted::DeadLetter))
+        .retry(with_strict(retry.policy.then(Exhausted::DeadLetter)))
         .dead_letters(guard.apply_dead_letter_limit(args, dead_letters)))
 }

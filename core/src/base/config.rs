@@ -89,6 +89,8 @@ pub struct RouteSettings {
     pub has_one_host: bool,
     /// True if the run must end soon, even by giving up records in an outage.
     pub is_finite: bool,
+    /// True if each error of a call for one record uses an attempt. A circuit breaker then only pauses the calls.
+    pub is_strict: bool,
 }
 
 impl Default for RouteSettings {
@@ -111,6 +113,7 @@ impl Default for RouteSettings {
             max_call_time: Some(Duration::from_secs(300)),
             has_one_host: false,
             is_finite: false,
+            is_strict: false,
         }
     }
 }

@@ -15,6 +15,9 @@ pub enum FailureCause {
     Symptom(Symptom),
     /// Nothing is wrong with the record.
     Pushback(Pushback),
+    /// The call has failed during a stop or a revoke, but its handler has not seen the cancellation. Only with
+    /// [strict attempts](super::RouteSettings::is_strict) is that more than a postponement.
+    Interrupted(Option<Symptom>),
 }
 
 /// Why a record runs again although nothing is wrong with it.

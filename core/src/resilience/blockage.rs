@@ -183,7 +183,7 @@ impl Resilience {
 
     /// Returns true if repeated failures open the breaker only at a last attempt, so that the records use theirs at the usual pace.
     pub(super) fn is_blocked(&self) -> bool {
-        self.blockage.is_likely() && self.frees_keys()
+        self.blockage.is_likely() && self.frees_keys() && !self.config.is_strict
     }
 
     /// Returns true if a failure uses an attempt although a breaker is open.

@@ -7,13 +7,14 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use keyway_core::{Epoch, PartitionSlot, Timestamp};
+use keyway_core::{Epoch, PartitionSlot, TaskRef, Timestamp};
 use keyway_core::{Leases, MAX_SLOTS};
 use tokio::sync::Notify;
 
 use crate::api::hooks::SeekEpochs;
 use crate::api::lineage::LineageWriter;
 use crate::api::output::OutputTopics;
+use crate::api::seen_cancellations::SeenCancellations;
 use crate::api::topic_ids::TopicIdHistory;
 use crate::api::trace::Tracer;
 use crate::base::clock::Clock;
@@ -142,6 +143,7 @@ pub(crate) struct Shared {
     output_topics: OutputTopics,
     log_limiter: LogLimiter,
     cancellations: Box<Notify>,
+    seen_cancellations: Box<SeenCancellations>,
 }
 
 impl Shared {
@@ -168,6 +170,7 @@ impl Shared {
             output_topics: OutputTopics::default(),
             log_limiter: LogLimiter::default(),
             cancellations: Box::default(),
+            seen_cancellations: Box::default(),
         }
     }
 
@@ -344,16 +347,33 @@ impl Shared {
         self.is_assignment_over(slot, epoch) || self.is_membership_expired()
     }
 
+    /// Records that a handler was told that this record is cancelled. An expired lease is not final, and the core knows of it.
+    #[cold]
+    pub(crate) fn record_seen_cancellation(&self, slot: PartitionSlot, epoch: Epoch, offset: i64) {
+        if self.is_assignment_over(slot, epoch) {
+            self.seen_cancellations.insert(slot, epoch, offset);
+        }
+    }
+
+    pub(crate) fn has_seen_cancellation(&self, at: &TaskRef) -> bool {
+        self.seen_cancellations.contains(at)
+    }
+
     /// Call it after [`Shared::cancelled`] may have become true for any assignment.
     pub(crate) fn notify_cancelled(&self) {
         self.cancellations.notify_waiters();
     }
 
-    pub(crate) async fn until_cancelled(self: Arc<Self>, slot: PartitionSlot, epoch: Epoch) {
+    pub(crate) async fn until_cancelled(
+        self: Arc<Self>,
+        slot: PartitionSlot,
+        epoch: Epoch,
+        offset: i64,
+    ) {
         loop {
             let notified = self.cancellations.notified();
             if self.cancelled(slot, epoch) {
-                return;
+                return self.record_seen_cancellation(slot, epoch, offset);
             }
             notified.await;
         }

@@ -17,6 +17,7 @@ pub(crate) mod outcome;
 pub(crate) mod output;
 pub(crate) mod record;
 pub(crate) mod rider;
+mod seen_cancellations;
 pub(crate) mod stream;
 pub(crate) mod subscription;
 pub(crate) mod topic_ids;

@@ -248,8 +248,9 @@ impl Record {
         self.message.native().payload_bytes()
     }
 
-    /// The number of this attempt, from 1. It is counted in memory, so it starts at 1 again after a restart, or when
-    /// the partition has moved to another member.
+    /// The number of this attempt, from 1. A failure that uses no attempt repeats it, so it counts calls only with
+    /// [`Retry::strict`](crate::Retry::strict). It starts at 1 again after a restart, or when the partition has moved to another
+    /// member, unless [`remember_failures`](crate::Builder::remember_failures) is set.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }
@@ -260,15 +261,26 @@ impl Record {
     /// A handler that sees `true` should return soon, with an error if the record is not done. The outcome still counts
     /// if it arrives within [`Builder::revoke_wait`](crate::Builder::revoke_wait) of a revoke, or within the shutdown
     /// timeout. After the partition is lost, no outcome counts. An error that would be retried uses no attempt. At a stop or
-    /// a revoke, a timeout, a panic and a permanent failure count as usual.
+    /// a revoke, a timeout, a panic and a permanent failure count as usual. With [`Retry::strict`](crate::Retry::strict), so does any
+    /// error, unless this has returned `true` or [`until_cancelled`](Self::until_cancelled) has completed.
     pub fn cancelled(&self) -> bool {
+        let is_cancelled = self.is_cancelled();
+        if is_cancelled {
+            self.shared
+                .record_seen_cancellation(self.slot, self.epoch, self.offset());
+        }
+        is_cancelled
+    }
+
+    /// Like [`Self::cancelled`], for the engine's own use.
+    pub(crate) fn is_cancelled(&self) -> bool {
         self.shared.cancelled(self.slot, self.epoch)
     }
 
     /// Waits until the record is [cancelled](Self::cancelled), for use in a `select!`. A drain cancels nothing until it
     /// turns into a stop. The future does not borrow the record.
     pub fn until_cancelled(&self) -> impl Future<Output = ()> + Send + use<> {
-        Arc::clone(&self.shared).until_cancelled(self.slot, self.epoch)
+        Arc::clone(&self.shared).until_cancelled(self.slot, self.epoch, self.offset())
     }
 
     /// Returns true if no further record of this assignment will start. Unlike a cancellation, this is final.

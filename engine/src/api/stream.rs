@@ -305,7 +305,7 @@ impl StreamSender {
                 let state = queue.lock();
                 // Report `NotTaken` where the application is not to blame: a failure could use up the last attempt, and
                 // skip a record that it never saw.
-                if record.cancelled() || state.dropped_by.is_some() || state.has_ended {
+                if record.is_cancelled() || state.dropped_by.is_some() || state.has_ended {
                     Outcome::NotTaken
                 } else {
                     Outcome::Failed(ACK_DROPPED.into())
@@ -362,7 +362,7 @@ impl OpenStream {
     /// Removes cancelled records from the queue, so that a revoke does not wait for a stalled pipeline.
     pub(crate) fn withdraw_cancelled(&self) {
         let mut state = self.sender.0.lock();
-        state.queued.retain(|(record, _)| !record.cancelled());
+        state.queued.retain(|(record, _)| !record.is_cancelled());
         self.sender.0.unlock_and_signal(state);
     }
 

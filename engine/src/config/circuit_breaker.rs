@@ -16,11 +16,13 @@ use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 /// ms apart, first on keys that have not failed, both the newest ones and others from all over the backlog. After that it
 /// probes every 5 s. Setting [`open_for`](Self::open_for) or [`probes`](Self::probes) turns the early probes off.
 ///
-/// An outage uses up no attempts ([`Retry::attempts`](crate::Retry::attempts)). These failures are not counted: failed
-/// probes, calls that were in flight when the breaker opened, and the latest failure of each record that was waiting
-/// then. The next attempt reuses the number of the uncounted one. A record that fails again after another has succeeded
-/// does use an attempt. A record whose last attempt failed *before* the breaker opened is exhausted, so allow more than
-/// one attempt.
+/// Unless the policy is [strict](crate::Retry::strict), these failures use no attempt ([`Retry::attempts`](crate::Retry::attempts)):
+/// failed probes, calls that were in flight when the breaker opened, and the latest failure of each record that was waiting
+/// then. The next attempt reuses the number of the uncounted one.
+///
+/// An outage can still give up a few records. One whose last attempt failed *before* the breaker opened is exhausted, so allow more
+/// than one attempt. And so that bad records can't keep the breaker open for ever, a probe uses an attempt if its record has failed
+/// while others succeeded. If nothing has succeeded since the last assignment, up to three probes become dead letters.
 ///
 /// An attempt counts as failed if it returned an error, panicked, timed out or requested a retry. A batch that failed
 /// as a whole counts as one attempt.

@@ -29,6 +29,7 @@ pub struct Retry {
     policy: RetryPolicy,
     /// The maximum number of attempts as given, before [`Retry::check`] rejects 0.
     attempts: Option<u32>,
+    is_strict: bool,
 }
 
 /// The default of [`Retry::up_to`]: a record that has failed for minutes is tried once a minute.
@@ -44,6 +45,7 @@ impl Retry {
         Self {
             policy: RetryPolicy::fixed(delay),
             attempts: None,
+            is_strict: false,
         }
     }
 
@@ -64,6 +66,7 @@ impl Retry {
                 exhausted: Exhausted::Hold,
             },
             attempts: None,
+            is_strict: false,
         }
     }
 
@@ -90,6 +93,9 @@ impl Retry {
 
     /// Sets the maximum number of attempts, at least 1, and what follows when the last one fails. A batch that fails as
     /// a whole is split first: only an isolated record can be exhausted.
+    ///
+    /// A failure that looks like an outage uses no attempt, so a record can get more calls than this, unless the policy is
+    /// [`strict`](Self::strict).
     #[doc(alias = "max_attempts")]
     pub const fn attempts(mut self, max: u32, then: Exhausted) -> Self {
         self.attempts = Some(max);
@@ -105,6 +111,40 @@ impl Retry {
         self
     }
 
+    /// Makes each error of a call for one record use an attempt: also in an outage, as a probe, for a bare 503, and during a
+    /// stop or a revoke. A [circuit breaker](crate::Circuit) then only pauses calls. Default: off.
+    ///
+    /// Choose this if the number of calls matters more than healthy records that an outage gives up, or if the handler can tell an
+    /// outage itself and returns [`Failure::unavailable`](crate::Failure::unavailable).
+    ///
+    /// These are treated as without it:
+    /// - `unavailable`, `overloaded`, a postponement, and a conflict of a database transaction;
+    /// - an error after the handler has seen that its record is [cancelled](crate::Record::cancelled);
+    /// - a connection that was refused, since no call was made;
+    /// - a batch of several records that fails as a whole, which is split.
+    ///
+    /// This is not at-most-once delivery. A crash, an expired lease, a new owner, an aborted transaction and a limit on dead letters
+    /// can each repeat a call.
+    ///
+    /// ```
+    /// use keyway::{Exhausted, Retry};
+    ///
+    /// let three_calls = Retry::default().attempts(3, Exhausted::DeadLetter).strict();
+    /// ```
+    #[doc(alias = "exact_attempts")]
+    pub const fn strict(self) -> Self {
+        self.with_strict(true)
+    }
+
+    pub(crate) const fn with_strict(mut self, is_strict: bool) -> Self {
+        self.is_strict = is_strict;
+        self
+    }
+
+    pub(crate) fn is_strict(&self) -> bool {
+        self.is_strict
+    }
+
     /// Sets the initial backoff, and raises the maximum if needed.
     #[cfg(feature = "serde")]
     pub(crate) fn first(mut self, delay: Duration) -> Self {
@@ -116,6 +156,7 @@ impl Retry {
     pub(crate) fn with_backoff_of(self, other: Self) -> Self {
         Self {
             attempts: self.attempts,
+            is_strict: self.is_strict,
             ..other.then(self.policy.exhausted)
         }
     }

@@ -107,6 +107,7 @@ fn route(settings: &Settings, plan: &RoutePlan, pool: &WorkerPool) -> RouteSetti
         batch: plan.handler.is_batch().then_some(plan.batch),
         overload: plan.overload,
         retry: plan.retry.policy(),
+        is_strict: plan.retry.is_strict(),
         circuit: plan.circuit.map(|circuit| circuit.policy()),
         has_early_probes: plan
             .circuit

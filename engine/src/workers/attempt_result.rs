@@ -30,10 +30,6 @@ pub(super) struct AttemptResult {
     outcome: Outcome,
 }
 
-/// The cause of a [plain failure](AttemptResult::is_plain_failure) in a call that a stop or a revoke has cancelled. Handlers are
-/// told to return an error then, so it uses no attempt. Its lane still fails, so no later record of its key passes it.
-pub(super) const CANCELLED: FailureCause = FailureCause::Pushback(Pushback::Postponed);
-
 impl From<Outcome> for AttemptResult {
     #[inline]
     fn from(outcome: Outcome) -> Self {
@@ -68,6 +64,18 @@ impl AttemptResult {
     /// Returns true for a failure that is retried, unless it is a timeout or a panic.
     pub(super) fn is_plain_failure(&self) -> bool {
         matches!(&self.outcome, Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) if reason.kind == ErrorKind::Failed)
+    }
+
+    /// Returns the cause of a plain failure in a call that a stop or a revoke has cancelled.
+    pub(super) fn cause_when_cancelled(&self, has_seen_it: bool) -> FailureCause {
+        match &self.outcome {
+            Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) if !has_seen_it => {
+                FailureCause::Interrupted(reason.symptom)
+            }
+            // Handlers are told to return an error then, so it uses no attempt. Its lane still fails, so no later record of its key
+            // passes it.
+            _ => FailureCause::Pushback(Pushback::Postponed),
+        }
     }
 
     /// Returns the outputs that depend on no state.
@@ -279,7 +287,7 @@ impl AttemptResult {
     ) -> TaskResult<Message> {
         let cause = match &self.outcome {
             _ if self.is_plain_failure() && shared.is_assignment_over(at.slot, at.epoch) => {
-                CANCELLED
+                self.cause_when_cancelled(shared.has_seen_cancellation(&at))
             }
             Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) => reason
                 .symptom

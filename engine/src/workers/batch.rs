@@ -9,7 +9,7 @@ use keyway_core::internal::TaskResult;
 use keyway_core::{Task, TaskRef, Verdict};
 
 use super::attempt::{RetainedRecord, notify_started};
-use super::attempt_result::{AttemptResult, CANCELLED, rerunnable_verdict};
+use super::attempt_result::{AttemptResult, rerunnable_verdict};
 use crate::api::context::Shared;
 use crate::api::handler::BatchFn;
 use crate::api::observer::Observer;
@@ -105,6 +105,9 @@ pub(super) fn batch_results(
     let is_over = |it: &RetainedRecord| shared.is_assignment_over(it.at.slot, it.at.epoch);
     let is_cancelled =
         results.iter().any(AttemptResult::is_plain_failure) && retained.iter().any(is_over);
+    // A batch that fails as a whole is not split then, so none of its records may be charged.
+    let has_seen_it = |it: &RetainedRecord| shared.has_seen_cancellation(&it.at);
+    let is_free = is_cancelled && ((failed && count > 1) || retained.iter().any(has_seen_it));
     let mut shared = Arc::clone(shared);
     let mut finished = Vec::with_capacity(count);
     let mut closed_lanes = BTreeSet::new();
@@ -113,11 +116,12 @@ pub(super) fn batch_results(
         let kept = closed_lanes
             .contains(&retained.at.lane)
             .then(|| Message::Shared(Arc::clone(&retained.native)));
-        let is_uncounted = is_cancelled && attempt.is_plain_failure();
+        let cause = (is_cancelled && attempt.is_plain_failure())
+            .then(|| attempt.cause_when_cancelled(is_free));
         let mut result;
         (result, shared) = retained.finish(attempt, observer, shared);
-        if is_uncounted {
-            (result.cause, failed) = (CANCELLED, false);
+        if let Some(cause) = cause {
+            (result.cause, failed) = (cause, false);
         }
         result.verdict = match (result.verdict, kept) {
             (Verdict::Done, Some(payload)) => rerunnable_verdict(payload, None),

@@ -90,6 +90,71 @@ fn timeouts_panics_and_give_ups_count() {
     }
 }
 
+fn strict() -> Builder {
+    with_attempts(1).retry(
+        Retry::every(SECOND)
+            .attempts(1, Exhausted::DeadLetter)
+            .strict(),
+    )
+}
+
+/// Fails after 8 s, and never checks for its cancellation.
+async fn fail_late() -> Outcome {
+    tokio::time::sleep(8 * SECOND).await;
+    failed()
+}
+
+#[test]
+fn strict_spares_only_a_handler_that_saw_it() {
+    for cancel in CANCELLATIONS {
+        let waits = |record: Record| async move {
+            record.clone().until_cancelled().await;
+            failed()
+        };
+        let cases = [
+            (strict().async_handler(|_| fail_late()), 1),
+            (strict().async_batch_handler(|_| fail_late()), 1),
+            (
+                strict().async_handler(|record| work(vec![record], failed)),
+                0,
+            ),
+            (
+                strict().async_batch_handler(|records| work(records, failed)),
+                0,
+            ),
+            (strict().async_handler(waits), 0),
+            (with_attempts(1).async_handler(|_| fail_late()), 0),
+        ];
+        for (number, (builder, dead_letters)) in cases.into_iter().enumerate() {
+            let mut engine = engine(builder);
+            cancel(engine.feed("t", 0, "k", "").advance(3 * SECOND));
+            engine.advance(SECOND);
+            assert_eq!(
+                (engine.dead_letters().len(), engine.attempts().len()),
+                (dead_letters, 2 - dead_letters),
+                "case {number}"
+            );
+        }
+    }
+}
+
+#[test]
+fn strict_charges_no_whole_batch() {
+    for cancel in CANCELLATIONS {
+        let builder = strict().batch_wait(SECOND).async_batch_handler(|_| async {
+            tokio::time::sleep(8 * SECOND).await;
+            Err::<(), _>(keyway::Failure::from("one is bad"))
+        });
+        let mut engine = engine(builder.concurrency(1));
+        cancel(
+            engine
+                .feed_all("t", 0, [("a", ""), ("b", "")])
+                .advance(3 * SECOND),
+        );
+        assert_eq!(engine.run().dead_letters().len(), 0);
+    }
+}
+
 #[test]
 fn batch_spares_the_partitions_that_stay() {
     for outcome in [failed, retry] {

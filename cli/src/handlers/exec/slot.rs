@@ -37,8 +37,8 @@ impl WorkerSlot {
             let child = self.child(children).await?;
             // During the backoff the lease may have expired, or the partition gone to another member.
             if waits
-                && records.iter().any(|record| record.cancelled())
                 && !*children.shutting_down.borrow()
+                && records.iter().any(|record| record.cancelled())
             {
                 let reason = "cancelled while the child was being replaced";
                 return Err(CallFailure::Unavailable(reason.into()));

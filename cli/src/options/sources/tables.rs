@@ -34,6 +34,7 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     ("handler.overloaded-status", "overloaded-status", ""),
     ("handler.reject-status", "reject-status", ""),
     ("handler.allow-incomplete-body", "allow-incomplete-body", ""),
+    ("retry.strict", "retry-strict", ""),
     ("dead-letters.topic", "dead-letter", ""),
     ("dead-letters.at-most", "max-dead-letters", ""),
     ("dead-letters.in-a-row", "max-dead-letters-in-a-row", ""),
@@ -41,7 +42,7 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     ("dead-letters.settle", "dead-letters-settle", ""),
 ];
 
-/// The keys of the `[retry]` table, in the order of the values of `--retry`.
+/// The keys of the `[retry]` table that are values of `--retry`, in their order.
 pub(super) const RETRY: [&str; 4] = [
     "retry.first",
     "retry.factor",

@@ -39,7 +39,7 @@ use keyway_rider::MapFormat;
 /// | `remember-failures` | `true` | [`Builder::remember_failures`] |
 /// | `catch-up-rate` | `"16MiB/s"` | [`Builder::catch_up_rate`] |
 /// | `tenants` | `{ by = "header:tenant", lanes = 16, rate = "100/s" }` | [`Tenants`]. `by` is required, and may also be `prefix:DELIMITER` or `key` |
-/// | `retry` | `{ first = "1s", factor = 2, up-to = "1m", jitter = "20%", attempts = 10, then = "dead-letter" }` | [`Retry`]. `then` is `hold`, `skip`, `dead-letter` or `stop` |
+/// | `retry` | `{ first = "1s", factor = 2, up-to = "1m", jitter = "20%", attempts = 10, then = "dead-letter", strict = true }` | [`Retry`]. `then` is `hold`, `skip`, `dead-letter` or `stop` |
 /// | `circuit` | `{ share = "50%", of-last = 50, at-least = 20, window = "10s", open-for = "5s", up-to = "1m", probes = 1 }` | [`Circuit`]. An empty table enables the default circuit breaker |
 ///
 /// ```
@@ -103,6 +103,7 @@ struct RetrySettings {
     jitter: Option<Parsed<Fraction>>,
     attempts: Option<Parsed<u32>>,
     then: Option<Parsed<Exhausted>>,
+    strict: Option<Parsed<bool>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
@@ -211,6 +212,7 @@ impl RetrySettings {
         let retry = set_if_some(retry, self.up_to, Retry::up_to);
         let retry = set_if_some(retry, self.jitter, |it, Fraction(share)| it.jitter(share));
         let retry = set_if_some(retry, self.then, Retry::then);
+        let retry = set_if_some(retry, self.strict, Retry::with_strict);
         set_if_some(retry, self.attempts, |it, max| {
             it.attempts(max, it.policy().exhausted)
         })
@@ -296,6 +298,27 @@ mod tests {
         let tenants = Tenants::by(KeySelector::Header("tenant".into())).rate(Rate::per_second(5));
         assert_eq!(routes[0].tenants, Some(tenants.clone().lanes(4)));
         assert_eq!(routes[1].tenants, Some(tenants));
+    }
+
+    #[test]
+    fn strict_can_be_turned_on_and_off() {
+        let (plain, strict) = (Retry::default(), Retry::default().strict());
+        for (before, retry, after) in [
+            (plain, json!({"strict": "yes"}), strict),
+            (strict, json!({"strict": false}), plain),
+            (strict, json!({"first": "1s"}), strict),
+        ] {
+            let settings = from_value(json!({ "retry": retry })).expect("settings");
+            let builder = Keyway::builder(ClientConfig::new())
+                .topics(["a"])
+                .handler(|_: &Record| ());
+            let (routes, ..) = builder
+                .retry(before)
+                .settings(&settings)
+                .take_routes()
+                .expect("routes");
+            assert_eq!(routes[0].retry, after);
+        }
     }
 
     #[test]
