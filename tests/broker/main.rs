@@ -9,6 +9,7 @@
 mod aborts;
 mod acls;
 mod behaviour;
+mod blockages;
 mod causal;
 mod causal_backlog;
 mod cluster_switch;

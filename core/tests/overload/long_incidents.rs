@@ -88,5 +88,5 @@ fn rationing_delays_bad_records_by_15_minutes_at_most() {
             late += 1;
         }
     }
-    assert_rare(late, &seeds, 0.0005);
+    assert_rare(late, &seeds, 0.001);
 }

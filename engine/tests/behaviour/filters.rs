@@ -54,7 +54,7 @@ fn is_closed(engine: &mut TestEngine) -> bool {
 fn breaker_stays_open_in_an_outage() {
     for (mode, configure) in MODES.into_iter().enumerate() {
         for (keys, has_batches) in [(37, false), (1_000, false), (37, true), (1_000, true)] {
-            let is_up = Arc::new(AtomicBool::new(false));
+            let is_up = Arc::new(AtomicBool::new(true));
             let service = Arc::clone(&is_up);
             let call = move || service.load(Relaxed).then_some(()).ok_or("down");
             let builder = if has_batches {
@@ -66,6 +66,8 @@ fn breaker_stays_open_in_an_outage() {
             };
             let mut engine = skipping_tombstones(with_breaker(configure(builder)));
             let case = format!("mode {mode}, {keys} keys, batches: {has_batches}");
+            engine.feed("t", 0, "before", "the outage").advance(SECOND);
+            is_up.store(false, Relaxed);
             feed(&mut engine, 1_000, keys, "a");
             engine.advance(10 * SECOND);
             for step in 0..50 {
@@ -79,7 +81,7 @@ fn breaker_stays_open_in_an_outage() {
                 (1_350, 0),
                 "{case}"
             );
-            assert_eq!(committed_offset(&engine, 0), Some(1_500), "{case}");
+            assert_eq!(committed_offset(&engine, 0), Some(1_501), "{case}");
             let last_attempt = engine.attempts().iter().map(|attempt| attempt.number).max();
             assert!(last_attempt <= Some(3), "{case}: {last_attempt:?}");
         }

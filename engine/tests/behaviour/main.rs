@@ -7,6 +7,7 @@
 mod assignments;
 mod async_handlers;
 mod batches;
+mod blockages;
 mod cancellation;
 mod causal;
 mod causal_lineage;

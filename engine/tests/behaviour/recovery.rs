@@ -130,7 +130,8 @@ fn rationing_has_exceptions() {
 
 #[test]
 fn blocked_lanes_are_named() {
-    let (mut engine, _) = start(|builder| builder);
+    let (mut engine, _) =
+        start(|builder| builder.retry(Retry::default().attempts(5, Exhausted::Skip)));
     for value in ["bad", "", ""] {
         engine.feed_all("t", 0, (0..6).map(|key| (key.to_string(), value)));
     }

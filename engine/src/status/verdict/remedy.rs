@@ -24,6 +24,9 @@ const MAX_NAMED_RECORDS: usize = 3;
 const BLOCKED_RUNTIME: &str = "An async handler blocks the threads of its tokio runtime, so more concurrency won't help. Use \
                                `handler` for blocking code, or move that code into `spawn_blocking`.";
 
+const MANY_BAD_RECORDS: &str = "If there are many, return `give_up` for them (--reject-status) or set `Retry::strict` \
+                                (--retry-strict), with limits on dead letters that allow them all.";
+
 /// Returns what an operator can do about records that wait for this reason.
 pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
     let awaits_calls = matches!(
@@ -49,6 +52,10 @@ pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
         _ if reason == WaitReason::CircuitBreaker => {
             status.waiting.remedy(reason).to_owned() + &if_records_are_bad(status)
         }
+        _ if reason == WaitReason::TenantOutage => format!(
+            "{} If they work, its records are bad. {MANY_BAD_RECORDS}",
+            status.waiting.remedy(reason)
+        ),
         _ => status.waiting.remedy(reason).to_owned(),
     };
     if status.is_runtime_blocked && (awaits_calls || may_follow_timeouts) {
@@ -73,7 +80,7 @@ fn if_records_are_bad(status: &Status) -> String {
         return String::new();
     }
     format!(
-        " If it works, bad records block all keys: give them up, beginning with {}.",
+        " If it works, bad records block all keys: give them up, beginning with {}. {MANY_BAD_RECORDS}",
         places.join(", ")
     )
 }

@@ -255,6 +255,8 @@ fn bad_key_burst_on_busy_topic() {
 fn slow_trickle_dead_letters_bad_keys() {
     for bad in [15, 300] {
         let mut service = Service::new(LIBRARY_DEFAULTS);
+        service.produce(LIBRARY_DEFAULTS.partitions, GOOD);
+        service.engine.advance(SECOND);
         service.produce(bad, FAILING);
         service.engine.advance(61 * SECOND);
         assert_eq!(
@@ -301,7 +303,8 @@ fn outage_produces_no_dead_letters() {
                 service.produce(u32::from(tick % ticks_per_record == 0), GOOD);
             };
             let mut service = Service::new(setup);
-            service.run(5, traffic);
+            // Each partition gets a record, and so is assigned before the outage.
+            service.run(7, traffic);
             service.assert_survives_outage(30, traffic);
         }
     }

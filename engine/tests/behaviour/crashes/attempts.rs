@@ -93,7 +93,10 @@ fn record_on_hold_runs_once_more() {
 
 #[test]
 fn refunded_attempts_stay_refunded() {
-    for (mut engine, interrupt) in cases(|| with_dead_letters().circuit(Circuit::default())) {
+    // With dead letters, the probes of a new owner would use attempts.
+    const RETRY: Retry = Retry::exponential(SECOND).attempts(5, Exhausted::Hold);
+    for (mut engine, interrupt) in cases(|| base_builder().retry(RETRY).circuit(Circuit::default()))
+    {
         engine
             .feed_all("t", 0, (0..19).map(|key| (key.to_string(), "bad")))
             .run();
