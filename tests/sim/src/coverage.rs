@@ -39,6 +39,7 @@ crate::events! {
     Retired: "a worker was retired",
     RetiredLate: "a worker became redundant while it ran a record",
     CircuitOpened: "a circuit breaker opened",
+    BlockingAttemptCounted: "a record used an attempt although its circuit breaker was not closed",
     CircuitClosed: "a circuit breaker closed",
     DeadLetterOverLimit: "a dead letter exceeded the route's limit",
     AttemptNotCounted: "a failure was not counted as an attempt",

@@ -218,6 +218,7 @@ impl World {
         let now = self.now;
         let member = &mut self.members[m];
         let policy = self.scenario.core.routes[route.index()].retry;
+        let frees_keys = policy.attempts.is_some() && policy.exhausted != Exhausted::Stop;
         let started = |reported: &&(TaskRef, Reported)| !matches!(reported.1, Reported::Unstarted);
         // If a batch failed as a whole, the error can't be attributed to one record.
         let transactional = self.scenario.transactional();
@@ -250,12 +251,10 @@ impl World {
             let partition = member.partition_of(at.slot);
             let is_repeated = || member.core.next_attempt(at.slot, at.offset) == Some(at.attempt);
             let is_refunded = circuit.opens && is_repeated();
-            let spared = circuit
-                .spared
-                .get(&at.slot)
-                .copied()
-                .filter(|count| *count > 0 && !circuit.opens);
-            let is_spared = spared.is_some_and(|count| count == failures_of(at) || is_repeated());
+            let spared = circuit.spared.get(&at.slot).filter(|count| **count > 0);
+            let may_be_spared =
+                spared.is_some_and(|count| *count == failures_of(at) || is_repeated());
+            let is_spared = may_be_spared && !circuit.opens;
             // A record with whose calls outages keep beginning may use an attempt although the breaker is open.
             let is_blamed = is_stopped
                 && member
@@ -267,8 +266,19 @@ impl World {
                 continue;
             };
             assignment.split.remove(&offset);
-            let is_last =
-                is_attributable && policy.is_last(at.attempt) && !is_stopped && !is_spared;
+            // So may one that has failed before, since bad records can block every key.
+            let is_blocking = circuit.was_already_tripped
+                && frees_keys
+                && assignment.retries.contains_key(&offset)
+                && matches!(reported, Reported::Failed { .. })
+                && !may_be_spared;
+            if is_blocking {
+                self.coverage.hit(Event::BlockingAttemptCounted);
+            }
+            let is_last = is_attributable
+                && policy.is_last(at.attempt)
+                && (!is_stopped || is_blocking)
+                && !is_spared;
             // The failures of a batch never use a record's last two attempts.
             let keeps_attempt = !is_attributable && policy.is_last(at.attempt + 1);
             let needs_dead_letter = match reported {
@@ -338,7 +348,7 @@ impl World {
                 .map_or(0, |(spent, _)| *spent);
             // Attempts that failed before a dead letter opened the circuit breaker may be refunded, like those of all
             // waiting records.
-            let is_not_counted = (is_stopped && !is_blamed)
+            let is_not_counted = (is_stopped && !is_blamed && !is_blocking)
                 || is_spared
                 || (is_refunded && !is_last)
                 || keeps_attempt;
