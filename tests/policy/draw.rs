@@ -12,6 +12,7 @@ pub(crate) const COMMAND: Member = Member {
     concurrency: 16,
     timeout: 30.0,
     backoff: 1.0,
+    is_backoff_fixed: false,
     attempts: Some(5),
     is_strict: false,
     breaker: Some(Breaker::Command),
@@ -104,6 +105,7 @@ fn calm(seed: u64, random: &mut Random) -> Scenario {
         concurrency: random.pick(&[4, 16, 16, 64]),
         timeout: random.pick(&[10.0, 30.0]),
         backoff: random.pick(&[0.1, 1.0, 1.0, 1.0]),
+        is_backoff_fixed: one_in(random, 5),
         attempts: (attempts > 0).then_some(attempts),
         breaker: random.pick(&breakers),
         limits_dead_letters: one_in(random, 2),
@@ -253,7 +255,11 @@ impl Trouble {
             | Self::OutageBesideFailures
             | Self::OutageBesideQuickFailures
             | Self::OutageBesideBadRecords => one,
-            Self::GradualOutage => Outages { ramp: 1.0, ..one },
+            Self::GradualOutage => Outages {
+                first_at: 20.0,
+                ramp: random.pick(&[2.0, 10.0, 18.0]),
+                ..one
+            },
             Self::OutageAfterBriefOnes => Outages {
                 first_at: 2.0,
                 length: 2.0,

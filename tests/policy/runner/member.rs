@@ -107,7 +107,12 @@ fn failure(error: Error) -> Failure {
 
 fn settings(member: &Member) -> Builder {
     let timeout = Duration::from_secs_f64(member.timeout);
-    let retry = Retry::exponential(Duration::from_secs_f64(member.backoff));
+    let backoff = Duration::from_secs_f64(member.backoff);
+    let retry = if member.is_backoff_fixed {
+        Retry::every(backoff)
+    } else {
+        Retry::exponential(backoff)
+    };
     let retry = match member.attempts {
         Some(attempts) => retry.attempts(attempts, Exhausted::DeadLetter),
         None => retry.then(Exhausted::DeadLetter),

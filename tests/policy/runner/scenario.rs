@@ -97,7 +97,7 @@ pub(crate) struct Outages {
     pub(crate) length_of_last: f64,
     pub(crate) every: f64,
     pub(crate) count: u32,
-    /// For how long before each outage half of the calls fail.
+    /// The time before each outage in which a growing share of the calls fails.
     pub(crate) ramp: f64,
     /// True if only the first tenant's calls fail.
     pub(crate) is_of_tenant: bool,
@@ -116,7 +116,7 @@ impl Outages {
             };
             match now - self.first_at - self.every * f64::from(number - 1) {
                 since if (0.0..length).contains(&since) => 1.0,
-                since if (-self.ramp..0.0).contains(&since) => 0.5,
+                since if (-self.ramp..0.0).contains(&since) => 1.0 + since / self.ramp,
                 _ => 0.0,
             }
         };
@@ -128,8 +128,9 @@ impl Outages {
 pub(crate) struct Member {
     pub(crate) concurrency: u32,
     pub(crate) timeout: f64,
-    /// The first backoff, which doubles.
     pub(crate) backoff: f64,
+    /// True if the backoff neither doubles nor has jitter, so that records which fail together are retried together.
+    pub(crate) is_backoff_fixed: bool,
     /// After the last attempt, a record becomes a dead letter.
     pub(crate) attempts: Option<u32>,
     pub(crate) is_strict: bool,
