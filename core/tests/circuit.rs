@@ -466,12 +466,16 @@ fn repeated_failures_open_breaker() {
     assert!(is_open(&fixture));
 }
 
-/// Returns a fixture in which four records have failed after a successful probe, and the first of them twice.
-fn after_failures_beside_a_success(exhausted: Exhausted) -> Fixture {
+/// Returns a fixture in which four records have failed again after these successes, and the first of them twice.
+fn after_failures_beside(successes: i64, exhausted: Exhausted) -> Fixture {
     let mut fixture = open_breaker(with_circuit_then(pool(8), exhausted));
     arrive(&mut fixture, 4..5);
     fixture.advance_clock(OPEN_TIME);
     fixture.done(&[4]);
+    for offset in 5..4 + successes {
+        arrive(&mut fixture, offset..offset + 1);
+        fixture.done(&[offset]);
+    }
     (0..4).for_each(|offset| fixture.fail(&[offset]));
     fixture.advance_clock(SECOND);
     fixture.fail(&[0]);
@@ -480,7 +484,7 @@ fn after_failures_beside_a_success(exhausted: Exhausted) -> Fixture {
 
 #[test]
 fn blockage_opens_breaker_at_last_attempt() {
-    let mut fixture = after_failures_beside_a_success(Exhausted::Skip);
+    let mut fixture = after_failures_beside(12, Exhausted::Skip);
     (1..4).for_each(|offset| fixture.fail(&[offset]));
     assert!(!is_open(&fixture));
     fixture.advance_clock(SECOND);
@@ -490,8 +494,13 @@ fn blockage_opens_breaker_at_last_attempt() {
 }
 
 #[test]
+fn one_success_among_many_failures_is_no_blockage() {
+    assert!(is_open(&after_failures_beside(1, Exhausted::Skip)));
+}
+
+#[test]
 fn failure_after_success_is_not_refunded() {
-    let mut fixture = after_failures_beside_a_success(Exhausted::Hold);
+    let mut fixture = after_failures_beside(1, Exhausted::Hold);
     assert!(is_open(&fixture));
     (1..4).for_each(|offset| fixture.return_unstarted(&[offset]));
     fixture.advance_clock(OPEN_TIME);

@@ -12,7 +12,8 @@
 //! **The rule: a record that has failed beside successes uses its attempts as a probe too, and such records are given up one at a
 //! time.** Each is a *trial*: its key's next record succeeds, which closes the breaker, or is one more first failure. So the
 //! number of first failures since the last success is the evidence of an outage. Each makes the next trial wait [`WAIT_FACTOR`]
-//! times as long, and from [`OUTAGE_FAILURES`] on there is none.
+//! times as long, and from [`OUTAGE_FAILURES`] on there is none. An outage that builds up slowly has successes until every key has
+//! failed, so the first failures among the last few successes count too.
 //!
 //! A new owner of blocked keys has no success to go by. It makes the same trials without evidence, at most [`BLIND_TRIALS`] times.
 //!
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use super::circuit::Circuit;
 use super::circuit::detector::FailureKind;
+use super::onsets::MAX_VICTIM_BACKOFF;
 use super::{Call, Calls, Resilience};
 use crate::base::{Exhausted, ResultKind, Symptom, TaskRef, Timestamp};
 
@@ -30,6 +32,13 @@ const OUTAGE_FAILURES: usize = 8;
 
 /// Each of those failures multiplies by this the seconds without a success after which a probe may be given up.
 const WAIT_FACTOR: u64 = 4;
+
+/// The weight that a first failure keeps at each later success, and the max of their sum, which delays a trial but never rules it out.
+const DECAY: f32 = 0.875;
+const MAX_EARLIER_FAILURES: f32 = 5.0;
+
+/// Records begin to use their attempts this long before their trial is due. Until then it is an outage, with short backoffs.
+const LEAD_SECONDS: u64 = 16;
 
 /// How many probes are given up without evidence until a call succeeds, and the time between the first two, which then doubles.
 const BLIND_TRIALS: u32 = 3;
@@ -42,6 +51,10 @@ pub(super) struct Blockage {
     accepted_at: Timestamp,
     /// The times of the latest first failures, the newest first.
     first_failures: [Timestamp; OUTAGE_FAILURES],
+    /// The calls with a first failure, each with its [`DECAY`].
+    recent_failures: f32,
+    /// When those last amounted to an outage.
+    outage_at: Option<Timestamp>,
     /// True if a record that has failed beside successes has failed again since the last success.
     has_bad_record: bool,
     /// The trials since the last success, and the time of the latest. A route also counts those of its tenants.
@@ -60,16 +73,34 @@ impl Blockage {
     }
 
     #[inline]
-    pub(super) fn record_success(&mut self, began: Timestamp) {
+    pub(super) fn record_success(&mut self, records: usize, began: Timestamp) {
         self.accepted_at = self.accepted_at.max(began);
+        // After a trial, a success shows that those failures were bad records.
+        self.recent_failures = match self.trial_at {
+            None if self.recent_failures >= 0.5 => {
+                self.recent_failures.min(MAX_EARLIER_FAILURES) * DECAY.powi(records as i32)
+            }
+            _ => 0.0,
+        };
         (self.has_bad_record, self.trials, self.trial_at) = (false, 0, None);
     }
 
-    fn record_failure(&mut self, call: &Call, now: Timestamp) {
+    fn record_failure(&mut self, call: &Call, kind: FailureKind, weight: f32, now: Timestamp) {
         self.has_bad_record |= self.has_failed_beside_successes(call);
-        if call.last_failure.is_none() {
+        let Some(last) = call.last_failure else {
             self.first_failures.rotate_right(1);
             self.first_failures[0] = now;
+            self.recent_failures += weight;
+            if self.recent_failures >= OUTAGE_FAILURES as f32 {
+                self.outage_at = Some(now);
+            }
+            return;
+        };
+        // If an outage returns before its records were retried, it has no first failures. Theirs count in that place.
+        let is_hit_again =
+            kind != FailureKind::Repeated && Some(last.first_failed_at) <= self.outage_at;
+        if is_hit_again && self.recent_failures < MAX_EARLIER_FAILURES {
+            self.recent_failures += weight;
         }
     }
 
@@ -80,25 +111,32 @@ impl Blockage {
 
     fn first_failures(&self) -> usize {
         let times = self.first_failures.iter();
-        times.filter(|at| **at > self.accepted_at).count()
+        let since_success = times.filter(|at| **at > self.accepted_at).count();
+        since_success.max(self.recent_failures as usize)
+    }
+
+    /// Returns true if the wait for a trial, after this many first failures, ends within `lead` seconds.
+    fn is_due(&self, count: usize, lead: u64, now: Timestamp) -> bool {
+        count < OUTAGE_FAILURES
+            && now.since(self.accepted_at).as_secs() + lead >= WAIT_FACTOR.pow(count as u32)
     }
 
     fn is_outage(&self) -> bool {
-        self.first_failures() == OUTAGE_FAILURES
+        self.first_failures() >= OUTAGE_FAILURES
     }
 
-    fn is_likely(&self) -> bool {
-        self.has_bad_record && !self.is_outage()
+    fn is_likely(&self, now: Timestamp) -> bool {
+        self.has_bad_record && self.is_due(self.first_failures(), LEAD_SECONDS, now)
     }
 
     /// Returns true if this record is part of it. No call has succeeded beside the last one to fail, so that follows the others.
-    pub(super) fn includes(&self, call: &Call) -> bool {
-        self.is_likely() && (self.has_failed_beside_successes(call) || self.trial_at.is_some())
+    pub(super) fn includes(&self, call: &Call, now: Timestamp) -> bool {
+        self.is_likely(now) && (self.has_failed_beside_successes(call) || self.trial_at.is_some())
     }
 
     /// Records that a record was given up while the breaker was closed. That counts like a trial.
     pub(super) fn record_give_up(&mut self, call: &Call, now: Timestamp) {
-        if self.includes(call) {
+        if self.includes(call, now) {
             self.trial_at = Some(now);
         }
     }
@@ -120,9 +158,7 @@ impl Blockage {
             Some(last) if last.has_new_successor => self.first_failures(),
             _ => self.first_failures().max(self.trials).max(trials),
         };
-        let is_due = count < OUTAGE_FAILURES
-            && now.since(self.accepted_at).as_secs() >= WAIT_FACTOR.pow(count as u32)
-            && Some(call.dispatched_at) > self.trial_at;
+        let is_due = self.is_due(count, 0, now) && Some(call.dispatched_at) > self.trial_at;
         if is_due {
             (self.trials, self.trial_at) = (self.trials + 1, Some(now));
         }
@@ -150,15 +186,6 @@ impl BlindTrials {
     pub(super) fn record_dead_letter_limit(&mut self) {
         self.is_blind = false;
     }
-
-    fn admit(&mut self, call: &Call, now: Timestamp) -> bool {
-        let is_due = now >= self.next_at;
-        if is_due {
-            self.next_at = now.after(BLIND_INTERVAL * 2_u32.pow(self.count));
-            (self.count, self.latest) = (self.count + 1, Some(call.at));
-        }
-        is_due
-    }
 }
 
 impl Resilience {
@@ -172,22 +199,34 @@ impl Resilience {
         let has_failed = |call: &&Call| matches!(call.kind, Failed | GivenUp | DeadLetter);
         // A batch may have several records of a lane, and only the first that fails blocks it.
         let lanes = calls.each.chunk_by(|one, next| one.lane == next.lane);
+        // One bad record fails a whole batch.
+        let weight = if calls.batch_failed {
+            1.0 / lanes.clone().count() as f32
+        } else {
+            1.0
+        };
         for call in lanes.filter_map(|calls| calls.iter().find(has_failed)) {
-            self.blockage.record_failure(call, calls.now);
+            let kind = call.failure_kind(self.successes());
+            self.blockage.record_failure(call, kind, weight, calls.now);
             let tenants = self.tenants.as_mut();
             if let Some(state) = tenants.and_then(|it| it.state_mut(call.tenant)) {
-                state.blockage.record_failure(call, calls.now);
+                state.blockage.record_failure(call, kind, weight, calls.now);
             }
         }
     }
 
     /// Returns true if repeated failures open the breaker only at a last attempt, so that the records use theirs at the usual pace.
-    pub(super) fn is_blocked(&self) -> bool {
-        self.blockage.is_likely() && self.frees_keys() && !self.config.is_strict
+    /// With long backoffs, nothing would find the end of an outage.
+    pub(super) fn is_blocked(&self, calls: &Calls<'_>) -> bool {
+        let is_soon = |call: &Call| self.config.retry.delay(&call.at) <= MAX_VICTIM_BACKOFF;
+        self.blockage.is_likely(calls.now)
+            && self.frees_keys()
+            && !self.config.is_strict
+            && calls.each.iter().all(is_soon)
     }
 
     /// Returns true if a failure uses an attempt although a breaker is open.
-    pub(super) fn is_blocking(&self, call: &Call) -> bool {
+    pub(super) fn is_blocking(&self, call: &Call, now: Timestamp) -> bool {
         let tenant = self.tenants.as_ref().and_then(|it| it.state(call.tenant));
         let (own, other) = match (tenant, call.failure_kind(self.successes())) {
             // Under a tenant's own breaker, only its successes are evidence.
@@ -197,7 +236,9 @@ impl Resilience {
             (_, FailureKind::First | FailureKind::Flaky) => return false,
             _ => (&self.blockage, tenant.map(|state| &state.blockage)),
         };
-        self.is_failed_retry(call) && own.includes(call) && !other.is_some_and(Blockage::is_outage)
+        self.is_failed_retry(call)
+            && own.includes(call, now)
+            && !other.is_some_and(Blockage::is_outage)
     }
 
     /// Like [`Self::is_blocking`], without evidence.
@@ -213,12 +254,23 @@ impl Resilience {
             && self.frees_keys()
     }
 
+    fn admit_blind_trial(&mut self, call: &Call, now: Timestamp) -> bool {
+        let trials = &mut self.blind_trials;
+        let is_due = now >= trials.next_at;
+        if is_due {
+            trials.next_at = now.after(BLIND_INTERVAL * 2_u32.pow(trials.count));
+            (trials.count, trials.latest) = (trials.count + 1, Some(call.at));
+            self.blockage.trial_at = Some(now);
+        }
+        is_due
+    }
+
     /// Returns whether the last attempt of a probe gives its record up, or `None` if this rule does not apply to the call.
     pub(super) fn admit_trial(&mut self, call: &Call, now: Timestamp) -> Option<bool> {
-        if !(self.is_probe(call) && self.is_blocking(call)) {
+        if !(self.is_probe(call) && self.is_blocking(call, now)) {
             return self
                 .may_be_blocking(call)
-                .then(|| self.blind_trials.admit(call, now));
+                .then(|| self.admit_blind_trial(call, now));
         }
         let tenant = self
             .tenants
@@ -234,11 +286,11 @@ impl Resilience {
 
     /// Returns true if a record may become a dead letter although a limit on those has opened the route's breaker.
     pub(super) fn admit_dead_letter(&mut self, call: &Call, now: Timestamp) -> bool {
-        self.blockage.includes(call)
+        self.blockage.includes(call, now)
             || self.blind_trials.latest == Some(call.at)
             || (self.has_blind_trials()
                 && call.last_failure.is_some()
-                && self.blind_trials.admit(call, now))
+                && self.admit_blind_trial(call, now))
     }
 
     /// Returns true under an open breaker, or if several tenants keep failing, which may be too few calls to open one.

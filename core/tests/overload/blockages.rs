@@ -1,13 +1,16 @@
 //! Bad records that block every key never stop a route for good, and an outage that looks like them costs little.
 
+use std::num::NonZeroU32;
+
 use keyway_core::Adaptive::Off;
-use keyway_core::{CircuitPolicy, Exhausted, Timestamp};
+use keyway_core::{CircuitPolicy, Exhausted, RetryPolicy, Timestamp};
 
 use super::faults::Proxy;
 use super::member::{Handler, Settings};
-use super::model::{Model, SECOND, UNIQUE};
+use super::model::{Model, SECOND, Spread, UNIQUE, at_second};
 use super::outages::{live, max_latency};
 use super::scenario::{command_defaults, downtimes, with_attempts};
+use super::scenes::{Scenes, below};
 use super::server::{Response, Trouble, UNLIMITED};
 use crate::support::seeds::{Dice, selected_seeds};
 
@@ -144,6 +147,90 @@ fn clean_outage_of_an_hour_gives_up_nothing() {
             }
         }
     }
+}
+
+/// Returns a backlog whose service fails a growing share of the calls from second 5 to 15, and then all for these seconds.
+fn with_gradual_outage(settings: Settings, keys: u32, seconds: f64, seed: u64) -> Model {
+    let mut model = stored(settings, (0..3_000).map(|n| (n % keys, false)), seed);
+    (model.latency, model.faults.proxy) = (SECOND / 5, Proxy::RespondsWith500);
+    let step = |step: u32| {
+        downtimes(
+            (4.5 + f64::from(step) / 2.0, 0.0, 1),
+            0.5,
+            f64::from(step) / 21.0,
+        )
+    };
+    model.faults.downtimes = (1..=20)
+        .flat_map(step)
+        .chain(downtimes((15.0, 0.0, 1), seconds, 1.0))
+        .collect();
+    model.faults.is_graceful = true;
+    model
+}
+
+#[test]
+fn gradual_outage_gives_up_few() {
+    let mut scenes = Scenes::default();
+    for keys in [30, 50, 500] {
+        scenes.play(
+            &format!("{keys} keys"),
+            [below("healthy given up", 1.5)],
+            |seed| {
+                let mut model = with_gradual_outage(command(), keys, 600.0, seed);
+                [healthy_given_up(model.join(16, Off).run_until(700)) as f64]
+            },
+        );
+    }
+    scenes.assert_met();
+}
+
+/// Calls are so slow that few succeed between the outages. So nearly all records have failed beside successes.
+#[test]
+fn returning_outage_is_no_blockage() {
+    for seed in 1..=50 {
+        let mut model = stored(command(), (0..100).map(|key| (key, false)), seed);
+        model.settings.retry = RetryPolicy {
+            initial: SECOND / 10,
+            ..with_attempts(3)
+        };
+        (model.latency, model.spread) = (3 * SECOND, Spread::Uniform(0.5));
+        (model.faults.proxy, model.faults.is_graceful) = (Proxy::RespondsWith502, true);
+        model.faults.downtimes = downtimes((2.0, 5.0, 8), 1.5, 1.0);
+        let given_up = healthy_given_up(model.join(4, Off).run_until(200));
+        assert!(given_up <= 2, "seed {seed}: {given_up}");
+    }
+}
+
+/// Each key has failed beside successes, so the outage looks like a blockage, and its probes use attempts.
+#[test]
+fn long_backoffs_end_with_the_outage() {
+    let mut scenes = Scenes::default();
+    for keys in [20, 30] {
+        scenes.play(
+            &format!("{keys} keys"),
+            [below("seconds to recover", 10.0)],
+            |seed| {
+                let mut model = stored(command(), std::iter::empty(), seed);
+                model.settings.retry.attempts = NonZeroU32::new(10);
+                let mut records =
+                    Vec::from_iter((0..2 * keys).map(|n| (at_second(0), n % keys, false)));
+                records.extend((0..50).map(|n| (at_second(0).after(SECOND / 2), keys + n, false)));
+                model.script(records);
+                model.faults.proxy = Proxy::RespondsWith500;
+                model.faults.downtimes = downtimes((0.0, 0.0, 1), 0.005, 1.0);
+                model
+                    .faults
+                    .downtimes
+                    .extend(downtimes((0.7, 0.0, 1), 100.0, 1.0));
+                model.settings.circuit = model
+                    .settings
+                    .circuit
+                    .map(|it| CircuitPolicy { at_least: 50, ..it });
+                [max_latency(model.join(64, Off).run_until(300), 300) - 100.7]
+            },
+        );
+    }
+    scenes.assert_met();
 }
 
 /// Every record has failed beside a success, and no key has another that could show the outage.
