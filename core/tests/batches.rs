@@ -44,6 +44,26 @@ fn same_lane_allows_several_records() {
     );
 }
 
+#[test]
+fn failed_record_passes_a_later_hold_of_its_batch() {
+    let batch = BatchConfig {
+        same_lane: true,
+        ..batch_of(2)
+    };
+    let mut fixture = Fixture::new(batches(POOL, batch));
+    fixture.arrive(&[(0, "a"), (1, "a")]);
+    let results = std::cell::Cell::new(0);
+    fixture.report(0, &[0, 1], false, |payload| match results.replace(1) {
+        0 => Verdict::Failed {
+            payload,
+            after: None,
+        },
+        _ => Verdict::GiveUp { payload },
+    });
+    fixture.advance_clock(RETRY_DELAY);
+    assert_eq!(fixture.running(), [0, 1]);
+}
+
 /// If `max_bytes` were ignored, all three records would be in one batch.
 #[test]
 fn max_bytes_limits_a_batch() {

@@ -257,6 +257,8 @@ mutants! {
         GiveUpPassesPipeline,
         /// A success without outputs is final, although the write of an earlier record of its lane can still be rejected.
         SuccessPassesWrite,
+        /// A rolled-back record waits behind a later one of its lane that is on hold.
+        RollbackBehindHold,
     }
     /// The mutants that stall records for good, which tests of the core catch.
     LIVENESS {

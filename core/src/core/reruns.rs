@@ -29,9 +29,13 @@ use crate::state::partition::Phase;
 /// How a record's attempt has ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Ending {
-    Success { has_outputs: bool },
+    Success {
+        has_outputs: bool,
+    },
     Failure,
     GiveUp,
+    /// A give-up that would put the record on hold.
+    Hold,
     Skip,
 }
 
@@ -41,7 +45,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn must_rerun(&self, at: &TaskRef, ending: Ending) -> bool {
         let lane = self.lanes.get(at.lane);
         let has_failed = lane.failed_at().is_some_and(|failed| failed < at.offset);
-        let runs_again = lane.returned.iter().any(|waiting| waiting.task.at.offset < at.offset)
+        let runs_again = lane.has_returned_before(at.offset)
             || lane.pipeline().is_some_and(|pipeline| pipeline.is_rewinding())
             // During a revoke, failed records are left to the next owner instead of returning to their lane.
             || (has_failed && self.partitions[at.slot.index()].phase != Phase::Assigned);
@@ -59,6 +63,10 @@ impl<P, G: Gate<P>> Core<P, G> {
             Ending::Failure => self.chains_lanes,
             // Pipelined records complete in order.
             Ending::GiveUp => passes_key_offset || self.pipelining.is_some(),
+            // A hold stops the whole lane, and only its first record can be released.
+            Ending::Hold => {
+                (runs_again && !lane.is_on_hold()) || self.must_rerun(at, Ending::GiveUp)
+            }
             Ending::Skip => passes_key_offset,
         }
     }

@@ -209,9 +209,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.measure_map(slot, now);
         let mut lanes = BTreeSet::new();
         for staged in back {
-            if lanes.insert(staged.lane) && self.chains_lanes {
-                let index = self.lanes.get_or_insert(staged.lane, slot);
-                self.failure_handler().reset_waiting(index);
+            if lanes.insert(staged.lane) {
+                self.prepare_lane(&staged);
             }
             self.roll_back_one(staged, now);
         }
@@ -222,6 +221,20 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.refund_starts(discarded.starts, now);
         self.commits.mark_changed();
+    }
+
+    /// Ends a hold or a backoff of later records, which would keep this one from running again.
+    fn prepare_lane(&mut self, first: &Staged<P>) {
+        let index = self.lanes.get_or_insert(first.lane, first.at.slot);
+        let lane = self.lanes.get_mut(index);
+        lane.has_rollback = true;
+        let has_earlier = lane.front().is_some_and(|front| front < first.at.offset)
+            || lane.has_returned_before(first.at.offset);
+        if self.chains_lanes {
+            self.failure_handler().reset_waiting(index);
+        } else if !has_earlier && !mutated(Mutant::RollbackBehindHold) {
+            self.failure_handler().reset_before_rewind(index);
+        }
     }
 
     /// Drops a returning record of a deferred key if a rollback has discarded it. Returns false if its result counts.

@@ -123,6 +123,8 @@ pub(crate) struct Lane<P> {
     pub(crate) last_without_permit: Option<Offset>,
     flow: Flow,
     retry: Retry,
+    /// True from a transaction's rollback of one of its records until the lane reopens.
+    pub(crate) has_rollback: bool,
     /// The last failure of each record that has had one, by offset.
     pub(crate) failures: Vec<Failure>,
     /// Set if the first record, or an earlier one, was rejected or found its dependency unavailable.
@@ -287,6 +289,13 @@ impl<P> Lane<P> {
         }
     }
 
+    /// Returns true if a record before `offset` has returned, to run again.
+    #[inline]
+    pub(crate) fn has_returned_before(&self, offset: Offset) -> bool {
+        let mut returned = self.returned.iter();
+        returned.any(|waiting| waiting.task.at.offset < offset)
+    }
+
     /// Returns the offset of the first waiting record.
     pub(crate) fn front(&self) -> Option<Offset> {
         self.waiting.front().map(|waiting| waiting.task.at.offset)
@@ -297,7 +306,7 @@ impl<P> Lane<P> {
         if std::mem::replace(&mut self.flow, Flow::Open) == Flow::Open {
             self.end_backoff();
         }
-        self.state = LaneState::Unqueued;
+        (self.state, self.has_rollback) = (LaneState::Unqueued, false);
         self.merge_returned();
     }
 

@@ -67,6 +67,8 @@ pub(crate) struct Assignment {
     pub(crate) held_by_gate: BTreeSet<i64>,
     /// Each record's failed attempts, excluding those that don't count, and the earliest time of its next attempt.
     pub(crate) retries: BTreeMap<i64, (u32, Timestamp)>,
+    /// Records whose next backoff may end early, since an earlier record of their lane was rolled back.
+    pub(crate) behind_rollback: BTreeSet<i64>,
     /// Records in the backoff of a failed batch, which ends early if the parts of the batch are merged.
     pub(crate) split: BTreeSet<i64>,
     /// The committed offset in the most recently prepared commit.
@@ -109,6 +111,7 @@ impl Assignment {
             maybe_staged_dead_letters: BTreeSet::new(),
             held_by_gate: BTreeSet::new(),
             retries: BTreeMap::new(),
+            behind_rollback: BTreeSet::new(),
             split: BTreeSet::new(),
             planned_base: None,
             stored: None,
@@ -184,6 +187,18 @@ impl Assignment {
         self.incomplete.insert(offset);
         self.bytes.insert(offset, done.bytes);
         self.mark_for_rerun(offset);
+        let lane = self.lane_of(offset);
+        let later = self.lanes.range(offset + 1..);
+        let later = later
+            .filter(|(_, other)| **other == lane)
+            .map(|(at, _)| *at);
+        let has_run = |at: &i64| {
+            self.retries.contains_key(at)
+                || self.in_flight.contains(at)
+                || self.staged.contains_key(at)
+        };
+        self.behind_rollback
+            .extend(Vec::from_iter(later.filter(has_run)));
     }
 
     /// Marks a finished record to run again.

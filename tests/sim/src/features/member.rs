@@ -11,6 +11,7 @@ use keyway_core::{
     AttemptError, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, PartitionSlot, Shape,
     Timestamp,
 };
+use keyway_offsets::Offset;
 
 use super::commits::Request;
 use super::fairness::Fairness;
@@ -56,6 +57,8 @@ pub(super) struct Assignment {
     pub(super) is_paused: bool,
     pub(super) is_paused_by_user: bool,
     pub(super) is_revoking: bool,
+    /// The records that were put on hold, and that the operator has yet to retry.
+    pub(super) on_hold: Vec<Offset>,
     /// True once the revoke has stopped waiting for calls, and has requested its final commit.
     pub(super) is_closing: bool,
     /// The id of the record that was last dispatched at each offset.

@@ -50,6 +50,7 @@ crate::events! {
     LeaseExpired: "the lease expired while records were at workers",
     RateLimited: "a rate limit delayed a partition with deferred keys",
     Released: "the gate released a record",
+    HoldEnded: "an operator retried a record on hold",
     Shed: "a record was shed",
     SuspectWaited: "a suspect waited for the bulkhead",
     TenantOutage: "a tenant's circuit breaker was open",

@@ -114,6 +114,11 @@ impl Scenario {
                 .faults
                 .retain(|(fault, _)| !matches!(fault, Fault::Toggle));
         }
+        // A copy, so that seeds without holds do not depend on the draw. A retry would pardon a record that crashes the member.
+        if rng.clone().below(7) == 0 && !scenario.remembers_failures && !scenario.is_only_slow {
+            scenario.core.routes[0].retry.exhausted = Exhausted::Hold;
+            scenario.output_rate = 900;
+        }
         // A rerun is shed only if its lane's writes are reordered, and it expires or is superseded meanwhile.
         let sheds = scenario
             .overload
@@ -256,6 +261,10 @@ impl Scenario {
             && !self.core.routes[0]
                 .batch
                 .is_some_and(|batch| batch.same_lane)
+    }
+
+    pub(super) fn has_holds(&self) -> bool {
+        self.core.routes[0].retry.exhausted == Exhausted::Hold
     }
 
     pub(super) fn is_transactional(&self) -> bool {

@@ -50,6 +50,7 @@ enum Step {
     Commit,
     EndRevoke(PartitionSlot),
     Resume(PartitionSlot),
+    RetryHeld(PartitionSlot),
     Release,
     Tick,
 }
@@ -84,6 +85,7 @@ impl World {
                 ),
                 (Step::EndRevoke(slot), 15, assignment.is_revoking),
                 (Step::Resume(slot), 15, assignment.is_paused_by_user),
+                (Step::RetryHeld(slot), 5, !assignment.on_hold.is_empty()),
             ]
         });
         let enabled = optional
@@ -160,6 +162,7 @@ impl World {
                 self.member.assignment(slot).is_paused_by_user = false;
                 self.member.core.resume_by_user(slot, self.now);
             }
+            Step::RetryHeld(slot) => self.retry_held(slot)?,
             Step::Tick => self.tick()?,
         }
         self.execute_actions()?;
@@ -172,6 +175,21 @@ impl World {
         );
         ensure(buffered <= limit, "buffers", || {
             format!("{buffered} records are buffered, the limit is {limit}")
+        })
+    }
+
+    /// An operator retries a record that was put on hold. Nothing else ends a hold, so one that is out of reach is a stall.
+    fn retry_held(&mut self, slot: PartitionSlot) -> Check {
+        let offset = self.member.assignment(slot).on_hold.remove(0);
+        if self.member.core.retry_record(slot, offset, self.now) {
+            self.coverage.hit(Event::HoldEnded);
+        }
+        let within_reach = self.member.assignment(slot).on_hold.len();
+        let mut partitions = self.member.core.status().partitions.into_iter();
+        let status = partitions.find(|its| its.slot == slot && !its.revoking);
+        let is_stalled = status.is_some_and(|its| its.on_hold > within_reach);
+        ensure(!is_stalled, "holds", || {
+            format!("{offset:?} of {slot:?} is on hold, and can't be retried")
         })
     }
 

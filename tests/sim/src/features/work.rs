@@ -51,13 +51,13 @@ impl World {
                 Action::Circuit(_, state) => {
                     self.member.fairness.is_probing = state != CircuitState::Closed;
                 }
+                Action::OnHold(at, _) => self.member.assignment(at.slot).on_hold.push(at.offset),
                 // The main simulator covers these.
                 other @ (Action::Retire(..)
                 | Action::KeepAlive(_)
                 | Action::BeginBarrier(_)
                 | Action::MergeTimedOut(_)
                 | Action::StateLost(..)
-                | Action::OnHold(..)
                 | Action::Stop(_)
                 | Action::CommitOverflow(_)) => {
                     return ensure(false, "commands", || format!("{other:?} is unexpected"));
@@ -261,6 +261,11 @@ impl World {
                 payload,
                 after: None,
             };
+        }
+        // So that holds meet the rejected outputs of earlier records.
+        let is_rolled_back = payload.is_in(&self.bad);
+        if self.has_faults && self.scenario.has_holds() && is_rolled_back && self.rng.chance(300) {
+            return Verdict::GiveUp { payload };
         }
         if self.has_faults && self.rng.chance(self.scenario.fail_rate) {
             return match self.rng.below(6) {

@@ -56,7 +56,7 @@ pub(crate) fn check_task(member: &Member, task: &Task<Payload>, now: Timestamp) 
         .get(&offset)
         .copied()
         .unwrap_or((0, Timestamp::ZERO));
-    if due > now {
+    if due > now && !assignment.behind_rollback.contains(&offset) {
         return violation("before its retry was due");
     }
     if at.attempt != attempts + 1 {

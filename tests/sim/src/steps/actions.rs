@@ -186,6 +186,7 @@ fn dispatch(
         }
         if let Some(assignment) = member.current(task.at.slot, task.at.epoch) {
             assignment.in_flight.insert(task.at.offset.get());
+            assignment.behind_rollback.remove(&task.at.offset.get());
         }
     }
     let lanes: Vec<Lane> = tasks
