@@ -26,6 +26,7 @@ mod deferred_keys;
 mod deploys;
 // check: consumer-protocol
 mod embedding;
+mod empty_broker_list;
 mod exit;
 mod fetch_size;
 mod footprint;

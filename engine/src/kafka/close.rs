@@ -212,6 +212,7 @@ pub(super) fn start(
 ) {
     shared.closing().set(CloseState::Closing);
     shared.begin_leave();
+    shared.client().stop_rebootstrap();
     let kept = Arc::clone(&shared);
     // The application may keep records for as long as it likes, so the engine's end does not wait for them.
     let watched = Arc::clone(&shared);

@@ -27,7 +27,7 @@
 //! - `config`: the properties that an application may set; `secrets`: redaction of their values
 //! - `errors`: error classification; `advice`: hints in error messages; `statistics` and `log`: librdkafka's statistics
 //!   and log; `responses`: the sizes and round trips of responses
-//! - `assignor`: the assignor for co-partitioned topics; `close`: client shutdown
+//! - `assignor`: the assignor for co-partitioned topics; `close`: client shutdown; `bootstrap`: a client without brokers
 //! - `scope`: the threads that use an engine's clients; `tls`: renewed certificates
 //!
 //! Four rules, each learned from a bug:
@@ -40,6 +40,7 @@
 mod admin;
 mod advice;
 pub(crate) mod assignor;
+mod bootstrap;
 mod close;
 mod config;
 mod coordinator_connection;

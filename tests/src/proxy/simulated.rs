@@ -57,6 +57,8 @@ struct State {
     clients: HashMap<usize, TcpStream>,
     usage: Usage,
     omits_cluster_id: bool,
+    /// While Metadata responses list no broker, their number so far.
+    empty_lists: Option<usize>,
     /// For each topic, the number of Metadata responses that have named it.
     listings: HashMap<Vec<u8>, usize>,
 }
@@ -106,6 +108,16 @@ impl SimulatedCluster {
     /// From now on, the cluster id in Metadata responses is null.
     pub fn omit_cluster_id(&self) {
         self.0.state().omits_cluster_id = true;
+    }
+
+    /// Makes Metadata responses list no broker, as Kafka's do while all brokers are fenced, or ends that.
+    pub fn hide_brokers(&self, hides: bool) {
+        self.0.state().empty_lists = hides.then_some(0);
+    }
+
+    /// Returns the number of Metadata responses since the brokers were hidden.
+    pub fn empty_lists(&self) -> usize {
+        self.0.state().empty_lists.unwrap_or(0)
     }
 
     /// Returns the traffic so far.
@@ -231,8 +243,10 @@ impl Shared {
         out.copy_string();
         out.copy_bytes(4);
         out.copy.truncate(HEADER_BYTES);
-        out.copy.push(self.ports.len() as u8 + 1);
-        for (node, port) in self.ports.iter().enumerate() {
+        state.empty_lists = state.empty_lists.map(|count| count + 1);
+        let listed = state.empty_lists.map_or(&self.ports[..], |_| &[]);
+        out.copy.push(listed.len() as u8 + 1);
+        for (node, port) in listed.iter().enumerate() {
             out.copy.extend(broker_id(node));
             out.copy.push(HOST.len() as u8 + 1);
             out.copy.extend(address(*port));

@@ -13,7 +13,7 @@ use std::ptr;
 use std::slice;
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka_sys::{
@@ -24,6 +24,7 @@ use rdkafka_sys::{
 use super::group::Protocol;
 use super::{list, raw};
 use crate::kafka::advice::Advice;
+use crate::kafka::bootstrap::Bootstrap;
 use crate::kafka::coordinator_connection::CoordinatorConnection;
 use crate::kafka::joins::Joins;
 use crate::kafka::log::{self, Log};
@@ -66,6 +67,7 @@ pub(super) struct Callbacks {
     pub(super) responses: Responses,
     pub(super) joins: Joins,
     pub(super) coordinator: CoordinatorConnection,
+    pub(super) bootstrap: Bootstrap,
     tls: Arc<LoadedTls>,
     /// Why the latest connection ended. If the broker closed it, as a TLS port does on plaintext, only the log says so.
     disconnected: Mutex<Option<String>>,
@@ -92,6 +94,7 @@ impl Callbacks {
             responses: Responses::new(properties),
             joins: Joins::default(),
             coordinator: CoordinatorConnection::new(),
+            bootstrap: Bootstrap::new(properties, Instant::now()),
             tls: ClientScope::current().tls.register(properties),
             pending_events: Mutex::new(Vec::new()),
             disconnected: Mutex::new(None),
@@ -117,6 +120,18 @@ impl Callbacks {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner),
         )
+    }
+
+    /// Gives a client its bootstrap servers again, if it has long been without a broker.
+    ///
+    /// # Safety
+    /// `client` is alive, and has these callbacks.
+    pub(super) unsafe fn rebootstrap_if_due(&self, client: *mut rd_kafka_t) {
+        if let Some(servers) = self.bootstrap.take_due(Instant::now) {
+            tracing::debug!("no broker is connected: adding the bootstrap servers again");
+            // SAFETY: a live client, and a C string that is copied.
+            unsafe { sys::rd_kafka_brokers_add(client, servers.as_ptr()) };
+        }
     }
 
     /// Takes the reason why the latest connection ended, if the client's log level is high enough to have it.
@@ -296,6 +311,8 @@ unsafe extern "C" fn on_broker_state(
     state: *const c_char,
     opaque: *mut c_void,
 ) -> rd_kafka_resp_err_t {
+    // The string belongs to librdkafka's broker object, so its address identifies that.
+    let object = host.addr();
     // SAFETY: the pointer of `install` or `install_producer`, and C strings that live during the call.
     let (callbacks, protocol, host, state) = unsafe {
         (
@@ -308,6 +325,9 @@ unsafe extern "C" fn on_broker_state(
     if let (Some(protocol), Some(state)) = (&protocol, &state) {
         callbacks.tls.on_broker_state(protocol, state);
         callbacks.coordinator.on_broker_state(broker, state);
+        callbacks
+            .bootstrap
+            .on_broker_state(object, state == "UP", Instant::now());
     }
     // Bootstrap addresses have no broker id until the cluster reports one.
     if let (0.., Some(host), Some("UP")) = (broker, host, state.as_deref()) {

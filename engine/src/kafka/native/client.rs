@@ -175,6 +175,8 @@ impl Client {
         records: &mut Vec<NativeRecord>,
         failures: &mut Vec<MessageFailure>,
     ) -> u64 {
+        // SAFETY: this client, which is not destroyed while it is polled.
+        unsafe { self.callbacks.rebootstrap_if_due(self.handle.as_ptr()) };
         let max = max.max(1);
         batch.0.clear();
         batch.0.reserve(max);
@@ -267,7 +269,18 @@ impl Client {
         // count.
         self.calls.fetch_add(1, Ordering::SeqCst);
         let call = Call(self);
-        (!self.closing.load(Ordering::SeqCst)).then_some(call)
+        if self.closing.load(Ordering::SeqCst) {
+            return None;
+        }
+        // A client that only makes requests is never polled.
+        // SAFETY: the call keeps the client alive.
+        unsafe { self.callbacks.rebootstrap_if_due(self.handle.as_ptr()) };
+        Some(call)
+    }
+
+    /// Records that the client is closing, and needs no further brokers.
+    pub(crate) fn stop_rebootstrap(&self) {
+        self.callbacks.bootstrap.on_close();
     }
 
     /// Rejects all further calls.

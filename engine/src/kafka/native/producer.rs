@@ -210,6 +210,8 @@ impl NativeProducer {
     /// Waits up to `timeout` for an event, and appends everything in it. Returns false if there was none. Only one
     /// thread may call this.
     pub(crate) fn next(&self, timeout: Duration, into: &mut Vec<ProducerEvent>) -> bool {
+        // SAFETY: this producer.
+        unsafe { self.callbacks.rebootstrap_if_due(self.handle()) };
         let Some(event) = self.queue.as_ref().and_then(|queue| queue.next(timeout)) else {
             return false;
         };
