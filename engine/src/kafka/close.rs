@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use super::TopicPartition;
 use super::errors::ClientError;
 use super::group::SharedClient;
-use super::native::{Batch, CallbackEvent};
+use super::native::{Batch, CallbackEvent, Protocol};
 use super::rebalance::Rebalance;
 use super::scope::ClientScope;
 use crate::base::runbook;
@@ -105,6 +105,9 @@ impl CloseWatch {
 
 /// How long a static member tries to leave the group before it closes.
 pub(super) const UNSUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same for a member without partitions. It is below the member's own wait of 5 s, so that the close can follow.
+const SPARE_UNSUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The max wait for the close, which is librdkafka's max `session.timeout.ms`. Without a coordinator, a pending commit delays the close
 /// by a session timeout. Destroying the client meanwhile takes just as long, and librdkafka's (2.16.0) main thread spins all that time.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -119,7 +122,7 @@ fn leave(
     rebalance: &mut Rebalance,
     static_member: StaticMember,
 ) -> LeaveOutcome {
-    let (client, deadline) = (shared.client(), Instant::now() + UNSUBSCRIBE_TIMEOUT);
+    let client = shared.client();
     let mut poller = LeavePoller {
         shared,
         rebalance,
@@ -127,10 +130,10 @@ fn leave(
     };
     poller.rebalance.respond_empty(shared, false);
 
-    let leaves = static_member == StaticMember::Leaves && !shared.has_consumer_protocol();
-    if leaves && !client.is_closed() && client.unsubscribe().is_ok() {
-        // A static member that closes its consumer stays in the group; one that unsubscribes leaves. Its member id is
-        // empty once the `LeaveGroup` request is in flight.
+    let timeout = unsubscribe_timeout(shared, static_member);
+    if let Some(timeout) = timeout.filter(|_| client.unsubscribe().is_ok()) {
+        // The member id is empty once the `LeaveGroup` request is in flight. During a rebalance librdkafka postpones that.
+        let deadline = Instant::now() + timeout;
         let has_left = || client.membership().is_none_or(|(id, _)| id.is_empty());
         while !has_left() && Instant::now() < deadline {
             poller.poll(false);
@@ -150,6 +153,23 @@ fn leave(
         poller.poll(true);
     }
     LeaveOutcome::Left
+}
+
+/// Returns how long to wait for an unsubscribe, if closing the consumer would not leave the group.
+///
+/// That is so for a static member. And under the cooperative protocol, librdkafka (2.16.0) leaves when its revoke is done, which a
+/// member without partitions never has. The next rebalance would wait for its session to expire.
+fn unsubscribe_timeout(shared: &SharedClient, static_member: StaticMember) -> Option<Duration> {
+    let client = shared.client();
+    if shared.has_consumer_protocol() || client.is_closed() {
+        return None;
+    }
+    if static_member == StaticMember::Leaves {
+        return Some(UNSUBSCRIBE_TIMEOUT);
+    }
+    let is_spare =
+        !client.is_static && client.protocol() == Protocol::Cooperative && !client.has_partitions();
+    is_spare.then_some(SPARE_UNSUBSCRIBE_TIMEOUT)
 }
 
 /// Polls the consumer queue while leaving: drops records, and completes rebalances without accepting partitions.

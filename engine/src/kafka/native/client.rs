@@ -32,6 +32,8 @@ pub(crate) struct Client {
     close_queue: NonNull<rd_kafka_queue_t>,
     callbacks: Box<Callbacks>,
     pub(super) any_broker: AnyBroker,
+    /// True with `group.instance.id`.
+    pub(in crate::kafka) is_static: bool,
     /// `None` before the first request, and once the client is destroyed.
     offset_requests: Mutex<Option<OffsetRequests>>,
     closing: AtomicBool,
@@ -129,6 +131,9 @@ impl Client {
             close_queue,
             callbacks,
             any_broker: AnyBroker::behind_fetches(fetch_wait),
+            is_static: config
+                .get("group.instance.id")
+                .is_some_and(|id| !id.is_empty()),
             offset_requests: Mutex::default(),
             closing: AtomicBool::new(false),
             destroyed: AtomicBool::new(false),

@@ -83,6 +83,21 @@ impl Client {
         Failure::check(unsafe { sys::rd_kafka_unsubscribe(self.handle()) as i32 })
     }
 
+    /// Returns true if the client has accepted any partition. Waits for librdkafka's main thread.
+    pub(crate) fn has_partitions(&self) -> bool {
+        let mut list = ptr::null_mut();
+        // SAFETY: a live client; the list is ours to free, after its length was read.
+        unsafe {
+            sys::rd_kafka_assignment(self.handle(), &mut list);
+            if list.is_null() {
+                return false;
+            }
+            let count = (*list).cnt;
+            sys::rd_kafka_topic_partition_list_destroy(list);
+            count > 0
+        }
+    }
+
     /// Returns the current rebalance protocol.
     pub(crate) fn protocol(&self) -> Protocol {
         // SAFETY: a live client.
