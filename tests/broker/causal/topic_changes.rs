@@ -5,7 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use keyway::causality::CausalStop;
 use keyway::{StartAt, TroubleKind};
-use keyway_tests::world::Member;
+use keyway_rider::descriptor::StateDescriptor;
+use keyway_tests::cluster::Committed;
+use keyway_tests::world::{Member, Protocol};
 use keyway_tests::{released, telemetry};
 
 use super::*;
@@ -117,6 +119,18 @@ impl Deploys {
             matches!(error, StopReason::Causal(CausalStop::ChannelJoined { position, .. }) if position.get() == expected),
             "{error}"
         );
+    }
+
+    /// Returns the lowest epoch in the state descriptors of the answers.
+    fn epoch(&self) -> Option<u32> {
+        let world = &self.forum.world;
+        let epoch = |commit: &Committed| {
+            let offset = keyway_offsets::Offset::new(commit.offset)?;
+            let read = keyway_rider::read(offset, commit.metadata.as_ref(), u64::MAX);
+            Some(StateDescriptor::of(&read.rider).gated?.epoch)
+        };
+        let commits = world.cluster.committed(&world.group, self.answers());
+        commits.iter().map(epoch).min().flatten()
     }
 
     fn has_warned(&self, words: &str) -> bool {
@@ -239,6 +253,41 @@ fn rolling_deploy_checks_a_joining_topic() {
         }
         group.assert_questions_ran(40, |offset| offset / 10 % 2 == 1);
         assert!(!group.has_warned(SKIPS_MORE) && !group.has_warned(MAY_INVERT));
+    });
+}
+
+/// With an incremental assignor the canary gets only the new topic, so the old member's assignment never changes.
+#[test]
+#[ignore = "brokers"]
+fn topic_of_a_rolled_back_canary_joins_again() {
+    in_parallel(Protocol::ALL, |protocol| {
+        let group = Deploys {
+            forum: ForumFixture::new(),
+            mode: COMMIT_MODES[0],
+        };
+        let both = |name| group.both(name, Causal::default()).protocol(protocol);
+        let old = group.answers_only("old").protocol(protocol).start();
+        group.until_committed(group.answers(), 0);
+        old.until("its own check is long past", |status| {
+            status.idle_for > Some(Duration::from_secs(12))
+        });
+        let epoch = group.epoch();
+        let canary = both("canary").start();
+        until_owns(&canary, group.questions());
+        group.post(0..5);
+        group.until_committed(group.questions(), 5);
+        canary.end();
+        wait::until("a new epoch", COMPARISON_TIMEOUT, || {
+            (group.epoch() > epoch).then_some(())
+        });
+        group.post(5..20);
+        group.until_committed(group.answers(), 20);
+        let error = both("new").start().join_failed();
+        assert!(
+            matches!(error, StopReason::Causal(CausalStop::ChannelJoined { position, .. }) if position.get() == 19),
+            "{error}"
+        );
+        old.end();
     });
 }
 

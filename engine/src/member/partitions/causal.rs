@@ -377,7 +377,11 @@ impl CausalRequests {
         if self.retry_group_at.is_some_and(|at| now >= at) {
             self.read_group_for(self.group_needed_for, gate, cluster, subscribed);
         }
-        if self.peers.check_at.take_if(|at| now >= *at).is_some() {
+        if self.gated.is_some() && slots.assigned().next().is_some() {
+            let generation = || cluster.member().map(|member| member.generation);
+            self.peers.poll_generation(generation, now);
+        }
+        if self.peers.take_due_check(now) {
             self.request_group(None, gate, cluster, subscribed);
         }
         if self.is_polling || now < self.next_poll_at {
