@@ -3,9 +3,11 @@
 //!
 //! Needs the wall clock: librdkafka decodes the batches.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use keyway::{NotReady, Record, TopicPartition};
+use keyway::group::{Group, OpenTransactions};
+use keyway::{ClientConfig, NotReady, Record, TopicPartition};
 use keyway_tests::raw_produce::{Batch, append};
 use keyway_tests::{count, wait};
 
@@ -75,11 +77,7 @@ fn unreadable_batch_blocks_only_its_partition() {
     }
     good(3);
 
-    let run = world.start(|builder| {
-        builder
-            .property("check.crcs", "true")
-            .handler(|_: &Record| ())
-    });
+    let run = world.start(|builder| builder.handler(|_: &Record| ()));
     let held = UNREADABLE_BATCHES.len();
     wait::try_until(WAIT_TIMEOUT, || {
         count::exactly(blocked_partitions(&run).len(), held).then_some(())
@@ -90,6 +88,10 @@ fn unreadable_batch_blocks_only_its_partition() {
     for ((partition, offset, why), number) in blocked_partitions(&run).into_iter().zip(0..) {
         let here = (TopicPartition::new("t", number), 3);
         assert_eq!((partition, offset), here, "{why}");
+    }
+    let (_, _, of_checksum) = &blocked_partitions(&run)[held - 1];
+    for remedy in ["`check.crcs=false`", "`keyway group complete`"] {
+        assert!(of_checksum.contains(remedy), "{of_checksum}");
     }
     // Wait for all records before the bad batches, and for all records of the healthy partition.
     run.until_done(3 * held + 4);
@@ -120,4 +122,35 @@ fn unreadable_batch_blocks_only_its_partition() {
     run.until_done(2 * held + 5);
     run.until_status("readiness", |status| status.health.is_ready());
     run.stop();
+}
+
+/// Deferred keys and changelogs are read in the same way as here.
+#[test]
+fn read_outside_the_group_stops_at_a_wrong_checksum() {
+    // A length of 6, then no attributes, deltas, key, value or headers.
+    const EMPTY_RECORD: &[u8] = &[12, 0, 0, 0, 1, 1, 0];
+    let world = World::filled(3);
+    let damaged = Batch {
+        payload: EMPTY_RECORD,
+        damaged: true,
+        ..Batch::default()
+    };
+    append(&world.broker.bootstrap(), "t", 0, damaged);
+    world.produce(1, 1);
+    let read = |client: &ClientConfig| {
+        let group = Group::open(client, WAIT_TIMEOUT, OpenTransactions::WaitFor).expect("a client");
+        let mut offsets = Vec::new();
+        let result = group.read(&[(TopicPartition::new("t", 0), 0)], |record| {
+            offsets.push(record.offset());
+            ControlFlow::Continue(())
+        });
+        (result.map_err(|error| error.to_string()), offsets)
+    };
+    let mut client = world.client();
+    let (result, offsets) = read(client.set("group.id", "reader"));
+    assert!(offsets.iter().all(|offset| *offset < 3), "{offsets:?}");
+    let error = result.expect_err("a wrong checksum");
+    assert!(error.contains("`check.crcs=false`"), "{error}");
+    let unchecked = read(client.set("check.crcs", "false"));
+    assert_eq!(unchecked, (Ok(()), vec![0, 1, 2, 3, 4]));
 }

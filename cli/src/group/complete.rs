@@ -112,7 +112,10 @@ struct Report {
 }
 
 pub(super) fn complete(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
-    let group = args.target.open(None, OpenTransactions::WaitFor)?;
+    let mut connection = args.target.connection(None)?;
+    // This command skips damaged batches, and behind a deferred key it has to read them.
+    connection.client.set("check.crcs", "false");
+    let group = connection.open(args.target.timeout(), OpenTransactions::WaitFor)?;
     let (partition, _) = args.records();
     let seen = committed(&group, &partition)?;
     group.ensure_stopped()?;

@@ -131,6 +131,14 @@ impl Advice {
     }
 }
 
+/// Appends the property that reads a batch with a wrong checksum, if that is the error.
+pub(super) fn with_checksum_hint(code: i32, text: String) -> String {
+    if code != Rd::RD_KAFKA_RESP_ERR__BAD_MSG as i32 || !text.contains("failed CRC32") {
+        return text;
+    }
+    format!("{text}. With `check.crcs=false` its records are read as they are")
+}
+
 /// Returns the advertised broker address in an error message. librdkafka's message begins with `host:port/7: ` for
 /// broker 7, and with `GroupCoordinator: host:port: ` for a coordinator.
 fn advertised_address(text: &str) -> Option<&str> {

@@ -16,6 +16,7 @@ use super::message::NativeRecord;
 use super::queries::any_broker::AnyBroker;
 use super::queries::list_offsets::OffsetRequests;
 use super::raw::{self, ErrorText, Failure};
+use crate::kafka::advice::with_checksum_hint;
 use crate::kafka::config::consumer_config;
 use crate::kafka::config::diagnose;
 use crate::kafka::joins::Joins;
@@ -222,6 +223,7 @@ impl Client {
                 Some(mut found) => {
                     let Failure { code, text } = found.failure;
                     let text = self.callbacks.advice.with_session_hint(code, text);
+                    let text = with_checksum_hint(code, text);
                     found.failure = Failure { code, text };
                     failures.push(found);
                 }

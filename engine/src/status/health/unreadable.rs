@@ -9,8 +9,7 @@ const NO_ZSTD_REMEDY: &str = "The records are compressed with zstd, which this p
 
 const UNSUPPORTED_FORMAT_REMEDY: &str = "The records use a format that this program's librdkafka does not support: build it with a newer librdkafka";
 
-const CORRUPT_RECORDS_REMEDY: &str = "The records are damaged. To skip them, stop the group and commit an offset after them, for example with \
-     `kafka-consumer-groups --reset-offsets`";
+const CORRUPT_RECORDS_REMEDY: &str = "The records are damaged. To skip them, stop the group and run `keyway group complete` for their offsets";
 
 const TOO_LARGE_REMEDY: &str = "Raise `receive.message.max.bytes`";
 
