@@ -425,7 +425,10 @@ impl Record {
     /// Returns the time since the record's timestamp; 0 for a timestamp in the future.
     pub(crate) fn age_millis(&self) -> Option<i64> {
         let now = self.shared.clock().wall_millis();
-        Some(now.saturating_sub(self.timestamp()?).max(0))
+        Some(
+            now.saturating_sub(self.message.plausible_timestamp()?)
+                .max(0),
+        )
     }
 }
 

@@ -88,6 +88,19 @@ fn timestamp_in_seconds_counts_as_missing() {
 }
 
 #[test]
+fn negative_timestamp_counts_as_missing() {
+    for timestamp in [-1, -2, i64::MIN] {
+        let mut cluster = cluster_in_2026(base_builder().expire_after(DAY, Exhausted::Skip));
+        feed(cluster.engine("g"), 0..1, "fail", timestamp);
+        feed(cluster.engine("g"), 1..10, "", timestamp);
+        feed(cluster.engine("g"), 10..11, "", days_ago(2));
+        let engine = cluster.advance(2 * MINUTE).engine("g");
+        assert_eq!((engine.attempts().len(), engine.status().expired), (10, 1));
+        assert_eq!(problem_kinds(engine), ["key_fails"]);
+    }
+}
+
+#[test]
 fn mostly_expired_records_are_a_problem() {
     for (expired, is_problem) in [(1, false), (30, false), (70, true), (100, true)] {
         let mut cluster = cluster_in_2026(base_builder().expire_after(DAY, Exhausted::Skip));

@@ -74,7 +74,7 @@ impl Message {
     /// Returns the accessors through which the core reads a message's timestamp, error and key for the status.
     pub(crate) fn accessors(shows_keys: bool) -> PayloadAccessors<Self> {
         PayloadAccessors {
-            timestamp: |message| message.native().timestamp().map(Timestamp::millis),
+            timestamp: Self::plausible_timestamp,
             error: |message| {
                 let FailureSummary {
                     first_at,
@@ -132,7 +132,12 @@ impl Message {
     }
 
     pub(crate) fn timestamp(&self) -> Option<i64> {
-        Some(self.native().timestamp()?.millis())
+        self.native().timestamp().map(Timestamp::millis)
+    }
+
+    /// Like [`Self::timestamp`], but `None` for a negative one, which says nothing about the record's age. Kafka has -1 for none.
+    pub(crate) fn plausible_timestamp(&self) -> Option<i64> {
+        self.timestamp().filter(|millis| *millis >= 0)
     }
 
     pub(crate) fn key(&self) -> Option<&[u8]> {

@@ -50,7 +50,7 @@ impl RecordTimestamps {
             runs.prune(progress.committed(), progress.map());
         }
         for arrival in arrivals {
-            runs.push(arrival.offset, arrival.payload.timestamp());
+            runs.push(arrival.offset, arrival.payload.plausible_timestamp());
         }
     }
 
