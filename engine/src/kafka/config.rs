@@ -36,6 +36,7 @@ use self::diagnose::{ALIASES, has_tls};
 pub(crate) use self::rules::{check_builder_property, may_create_topics};
 pub(crate) use self::validate::checked_properties;
 pub(crate) use self::variables::{UNEXPANDED_VARIABLE as VARIABLE, has_variable};
+use crate::base::runbook;
 use crate::base::setting_names::{Advice, option_of};
 
 /// An invalid Kafka client property.
@@ -185,6 +186,8 @@ pub(crate) struct Prepared {
     pub(crate) start: Option<OffsetResetPolicy>,
     /// A notice for each property that has no effect or was renamed.
     pub(crate) unused: Vec<String>,
+    /// The [overriding properties](TOPIC_OVERRIDES) that were removed, without their prefix.
+    pub(crate) overrides: Vec<&'static str>,
 }
 
 impl Prepared {
@@ -208,6 +211,12 @@ impl Prepared {
 
     /// Logs the properties that have no effect or are used under another name.
     pub(crate) fn announce(&self) {
+        for property in &self.overrides {
+            tracing::warn!(
+                runbook = runbook::SETTINGS,
+                "`topic.{property}` is ignored, since it would replace a value that Keyway depends on: write `{property}`"
+            );
+        }
         if !self.unused.is_empty() {
             let properties = self.unused.join("; ");
             tracing::info!(
@@ -252,6 +261,16 @@ fn missing(config: &ClientConfig, property: &'static str, reason: &'static str) 
 /// Properties that are accepted but not passed to librdkafka.
 const NOT_FORWARDED: [&str; 3] = ["auto.commit.enable", "log.queue", "max.poll.records"];
 
+/// The topic properties that the engine sets or excludes. librdkafka also takes each with the prefix `topic.`, and whichever
+/// spelling is set last wins.
+const TOPIC_OVERRIDES: [&str; 5] = [
+    "acks",
+    "auto.commit.enable",
+    "auto.offset.reset",
+    "enable.auto.commit",
+    "request.required.acks",
+];
+
 /// The alias of `bootstrap.servers`. [`check_brokers`] joins the two lists, so they may differ.
 const BROKER_LIST_ALIAS: &str = "metadata.broker.list";
 
@@ -264,6 +283,14 @@ pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepa
     let mut client = config.clone();
     for property in NOT_FORWARDED {
         client.remove(property);
+    }
+    let mut overrides = Vec::new();
+    for property in TOPIC_OVERRIDES {
+        let prefixed = format!("topic.{property}");
+        if client.get(&prefixed).is_some() {
+            client.remove(&prefixed);
+            overrides.push(property);
+        }
     }
     for (property, value) in [
         ("enable.auto.commit", "false"),
@@ -301,6 +328,7 @@ pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepa
         client,
         start,
         unused,
+        overrides,
     })
 }
 

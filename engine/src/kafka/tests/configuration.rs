@@ -169,6 +169,31 @@ fn reset_policy_is_parsed_then_set_to_error() {
 }
 
 #[test]
+fn topic_prefix_overrides_no_forced_property() {
+    for (property, value, is_forwarded) in [
+        ("auto.offset.reset", "latest", false),
+        ("auto.commit.enable", "true", false),
+        ("enable.auto.commit", "true", false),
+        ("acks", "0", false),
+        ("request.required.acks", "1", false),
+        ("compression.codec", "gzip", true),
+        ("metadata.refresh.interval.ms", "1000", true),
+    ] {
+        let prefixed = format!("topic.{property}");
+        let prepared = prepared(&config_with(&[(&prefixed, value)])).expect("valid");
+        assert_eq!(
+            prepared.client.get(&prefixed),
+            is_forwarded.then_some(value)
+        );
+        assert_eq!(
+            prepared.overrides == [property],
+            !is_forwarded,
+            "{property}"
+        );
+    }
+}
+
+#[test]
 fn prefetch_defaults_yield_to_application() {
     let config = config_with(&[
         ("queued.min.messages", "5"),
