@@ -28,7 +28,7 @@
 //! - `errors`: error classification; `advice`: hints in error messages; `statistics` and `log`: librdkafka's statistics
 //!   and log; `responses`: the sizes and round trips of responses
 //! - `assignor`: the assignor for co-partitioned topics; `close`: client shutdown; `bootstrap`: a client without brokers
-//! - `scope`: the threads that use an engine's clients; `tls`: renewed certificates
+//! - `scope`: the threads that use an engine's clients; `tls`: renewed certificates; `unresponsive`: brokers to try last
 //!
 //! Four rules, each learned from a bug:
 //! 1. A callback queues its event and returns. Records returned by the same poll precede the event.
@@ -68,6 +68,7 @@ mod tls;
 mod token;
 pub(crate) mod token_refresh;
 mod transactions;
+mod unresponsive;
 
 use std::fmt;
 use std::sync::Arc;

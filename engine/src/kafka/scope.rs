@@ -1,4 +1,4 @@
-//! What the Kafka clients of one engine share: the threads that use them, and the watch of their TLS files.
+//! What the Kafka clients of one engine share: the threads that use them, the watch of their TLS files, and which brokers are down.
 //!
 //! Clients are created and destroyed on many threads, which inherit their engine's scope. A thread destroys its clients
 //! before it ends, or passes them to a closer thread, which inherits the scope in turn. So once these threads have ended,
@@ -11,6 +11,7 @@ use std::{fmt, thread};
 
 use super::native::free_thread_state;
 use super::tls::TlsWatch;
+use super::unresponsive::UnresponsiveBrokers;
 use crate::base::metrics;
 
 /// How often [`ClientScope::close`] checks the threads. It polls, since dropping a record notifies nobody.
@@ -29,6 +30,7 @@ pub(crate) struct ClientScope {
     threads: Mutex<Vec<Weak<IsBlocked>>>,
     adopted: Mutex<Vec<Box<dyn Send>>>,
     pub(crate) tls: TlsWatch,
+    pub(super) unresponsive: Arc<UnresponsiveBrokers>,
 }
 
 impl fmt::Debug for ClientScope {

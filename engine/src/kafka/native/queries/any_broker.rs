@@ -15,6 +15,8 @@ use super::cross_check::CrossChecks;
 use super::{Event, Failure, Options, Queue, event_result, read_metadata, wait_for_result};
 use crate::kafka::native::group::read_topic_metadata;
 use crate::kafka::native::raw;
+use crate::kafka::scope::ClientScope;
+use crate::kafka::unresponsive::UnresponsiveBrokers;
 
 /// How long the first broker may take. Repeating a request costs a Metadata request.
 const FIRST_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,12 +36,14 @@ pub(in crate::kafka::native) struct AnyBroker {
     /// A topic that this client reads anyway, and so may request in place of all topics.
     pub(in crate::kafka::native) own_topic: OnceLock<Arc<str>>,
     pub(super) cross_checks: CrossChecks,
+    pub(super) unresponsive: Arc<UnresponsiveBrokers>,
 }
 
 impl AnyBroker {
     pub(in crate::kafka::native) fn behind_fetches(fetch_wait: Duration) -> Self {
         Self {
             fetch_wait,
+            unresponsive: Arc::clone(&ClientScope::current().unresponsive),
             ..Self::default()
         }
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka_sys::{rd_kafka_admin_op_t, rd_kafka_metadata};
 
-use super::{Client, Failure, Options, Queue, send_describe_topics};
+use super::{Client, Failure, Options, Queue, event_result, send_describe_topics};
 use crate::kafka::native::group::read_topic_metadata;
 
 /// The min interval between a client's cross-checks. The controller takes about as long to fence a broker.
@@ -49,7 +49,9 @@ impl Client {
         if origin < 0 && brokers.len() > 1 {
             (origin, brokers) = self.origin_and_brokers(topic, timeout)?;
         }
-        let Some(other) = other_broker(brokers, origin, round) else {
+        let unresponsive = &self.any_broker.unresponsive;
+        let is_down = |broker| unresponsive.contains(broker, Instant::now());
+        let Some(other) = other_broker(brokers, origin, round, is_down) else {
             return Ok(());
         };
         let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
@@ -59,7 +61,8 @@ impl Client {
         // SAFETY: a live client, its options and its queue. A result sent to a destroyed queue is dropped.
         unsafe { send_describe_topics(self.handle(), &[topic], &options, &queue) }?;
         if waits {
-            queue.next(timeout);
+            let has_responded = event_result(queue.next(timeout)).is_ok();
+            unresponsive.record(other, has_responded, Instant::now());
         }
         Ok(())
     }
@@ -80,13 +83,18 @@ impl Client {
     }
 }
 
-/// Chooses among the other brokers in turn, since several may be cut off.
-fn other_broker(mut brokers: Vec<i32>, origin: i32, round: usize) -> Option<i32> {
+/// Chooses among the other brokers in turn, since several may be cut off. Those that are down come last.
+fn other_broker(
+    mut brokers: Vec<i32>,
+    origin: i32,
+    round: usize,
+    is_down: impl Fn(i32) -> bool,
+) -> Option<i32> {
     if brokers.len() < 2 {
         return None;
     }
     brokers.retain(|id| *id != origin);
-    brokers.sort_unstable();
+    brokers.sort_by_cached_key(|id| (is_down(*id), *id));
     brokers.get(round.checked_rem(brokers.len())?).copied()
 }
 
@@ -96,9 +104,16 @@ mod tests {
 
     #[test]
     fn other_brokers_are_asked_in_turn() {
-        let chosen = (0..3).map(|round| other_broker(vec![3, 1, 2], 2, round));
+        let chosen = (0..3).map(|round| other_broker(vec![3, 1, 2], 2, round, |_| false));
         assert_eq!(Vec::from_iter(chosen), [Some(1), Some(3), Some(1)]);
-        assert_eq!(other_broker(vec![1], -1, 0), None);
+        assert_eq!(other_broker(vec![1], -1, 0, |_| false), None);
+    }
+
+    #[test]
+    fn unresponsive_broker_is_asked_last() {
+        let chosen = [0, 1].map(|round| other_broker(vec![3, 1, 2], 2, round, |id| id == 1));
+        assert_eq!(chosen, [Some(3), Some(1)]);
+        assert_eq!(other_broker(vec![1, 2], 2, 0, |_| true), Some(1));
     }
 
     #[test]
