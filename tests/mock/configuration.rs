@@ -48,7 +48,7 @@ fn unsafe_properties_are_rejected_with_advice() {
         ("auto.commit.enable", "true"),
         ("offset.store.method", "file"),
         ("isolation.level", "read_uncommitted"),
-        ("auto.offset.reset", "none"),
+        ("auto.offset.reset", "false"),
     ] {
         let message = build_error(valid_builder().property(property, value));
         assert!(

@@ -17,6 +17,7 @@ mod variables;
 
 use std::env;
 use std::fmt;
+use std::time::Duration;
 
 use rdkafka::ClientConfig;
 
@@ -137,6 +138,8 @@ pub(crate) enum OffsetResetPolicy {
     Earliest,
     /// After the last record of the log.
     Latest,
+    /// At the first record that is no older than this when the engine is built.
+    ByDuration(Duration),
     /// Nowhere: the member stops.
     Error,
 }
@@ -347,16 +350,44 @@ fn reset_policy(config: &ClientConfig) -> Result<Option<OffsetResetPolicy>, Conf
     let Some(value) = config.get("auto.offset.reset") else {
         return Ok(None);
     };
-    match value.trim().to_ascii_lowercase().as_str() {
+    let word = value.trim().to_ascii_lowercase();
+    if let Some(duration) = word.strip_prefix("by_duration:").and_then(iso_duration) {
+        return Ok(Some(OffsetResetPolicy::ByDuration(duration)));
+    }
+    match word.as_str() {
         // The last spelling on each line is that of the Go clients.
         "earliest" | "smallest" | "beginning" | "oldest" => Ok(Some(OffsetResetPolicy::Earliest)),
         "latest" | "largest" | "end" | "newest" => Ok(Some(OffsetResetPolicy::Latest)),
-        "error" => Ok(Some(OffsetResetPolicy::Error)),
+        // Java's spelling is `none`.
+        "error" | "none" => Ok(Some(OffsetResetPolicy::Error)),
         _ => Err(ConfigError::Refused {
             property: "auto.offset.reset",
             value: safe_value(value),
             reason: "it sets where a partition without a committed offset starts",
-            instead: "Use `earliest` or `latest`, or Keyway's `start_at`. `error` stops the member instead",
+            instead: "Use `earliest`, `latest` or `by_duration:PT1H`, or Keyway's `start_at`. `error` stops the member instead",
         }),
     }
+}
+
+/// Parses what Java's `Duration` does, in lower case and without signs: `p1dt2h30m1.5s`.
+fn iso_duration(text: &str) -> Option<Duration> {
+    let text = text.strip_prefix('p')?;
+    let (days, time) = text.split_once('t').unwrap_or((text, ""));
+    let parts = |text: &str, units: &[(char, f64)]| {
+        let (mut rest, mut seconds) = (text, 0.0);
+        for (unit, unit_seconds) in units {
+            if let Some((number, after)) = rest.split_once(*unit) {
+                let is_number = number.chars().all(|it| it.is_ascii_digit() || it == '.');
+                seconds += unit_seconds * number.parse::<f64>().ok().filter(|_| is_number)?;
+                rest = after;
+            }
+        }
+        rest.is_empty().then_some(seconds)
+    };
+    let seconds =
+        parts(days, &[('d', 86_400.0)])? + parts(time, &[('h', 3_600.0), ('m', 60.0), ('s', 1.0)])?;
+    let has_number = text.contains(|it: char| it.is_ascii_digit());
+    Duration::try_from_secs_f64(seconds)
+        .ok()
+        .filter(|_| has_number)
 }

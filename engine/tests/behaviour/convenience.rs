@@ -126,7 +126,7 @@ fn all_rejected_properties_are_listed_once() {
     let wrong = [
         ("isolation.level", "hunter2"),
         ("offset.store.method", "file"),
-        ("auto.offset.reset", "none"),
+        ("auto.offset.reset", "never"),
         ("max.partition.fetch.bytes", "1000"),
         ("fetch.message.max.bytes", "2000"),
         ("sasl.pasword", "hunter2"),
@@ -159,7 +159,7 @@ fn first_config_error_wins() {
             Err(BuildError::Property(error)) => error,
             other => panic!("{:?}", other.err()),
         };
-    let rejected = ("auto.offset.reset", "none");
+    let rejected = ("auto.offset.reset", "never");
     assert!(
         matches!(error(&[rejected]), ConfigError::Refused { property, .. } if property == rejected.0)
     );

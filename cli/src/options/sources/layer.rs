@@ -22,7 +22,8 @@ pub(crate) const EQUIVALENT_PROPERTIES: [(&str, &str); 4] = [
 /// Returns true if an equivalent option replaces this property. `auto.offset.reset=error` names no start, so it applies
 /// beside `--start`.
 pub(crate) fn is_replaceable(property: &str, setting: &Setting) -> bool {
-    property != properties::START || !setting.text().trim().eq_ignore_ascii_case("error")
+    let value = setting.text().trim().to_ascii_lowercase();
+    property != properties::START || !matches!(value.as_str(), "error" | "none")
 }
 
 /// The source of a value.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use keyway_core::{CommitConfig, Exhausted};
 use keyway_offsets::{Limits, ThresholdRatio};
@@ -133,6 +133,10 @@ impl Builder {
             (Some(start), _) => start,
             (None, Some(OffsetResetPolicy::Earliest | OffsetResetPolicy::Error)) => {
                 StartAt::Earliest
+            }
+            (None, Some(OffsetResetPolicy::ByDuration(age))) => {
+                let start = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age);
+                StartAt::Timestamp(i64::try_from(start.as_millis()).unwrap_or(i64::MAX))
             }
             (None, Some(OffsetResetPolicy::Latest) | None) => StartAt::Latest,
         };

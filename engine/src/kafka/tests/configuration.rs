@@ -149,7 +149,11 @@ fn engine_defaults_are_accepted() {
 
 #[test]
 fn reset_policy_is_parsed_then_set_to_error() {
+    let by_duration = |millis| Some(OffsetResetPolicy::ByDuration(Duration::from_millis(millis)));
     for (value, policy) in [
+        (Some("none"), Some(OffsetResetPolicy::Error)),
+        (Some("by_duration:PT1H"), by_duration(3_600_000)),
+        (Some("by_duration:P1DT2M0.5S"), by_duration(86_520_500)),
         (Some("earliest"), Some(OffsetResetPolicy::Earliest)),
         (Some("Smallest"), Some(OffsetResetPolicy::Earliest)),
         (Some("end"), Some(OffsetResetPolicy::Latest)),
@@ -165,6 +169,16 @@ fn reset_policy_is_parsed_then_set_to_error() {
         let prepared = prepared(&config).expect("valid");
         assert_eq!(prepared.start, policy, "{value:?}");
         assert_eq!(prepared.client.get("auto.offset.reset"), Some("error"));
+    }
+}
+
+#[test]
+fn invalid_reset_duration_is_rejected() {
+    for duration in [
+        "", "P", "PT", "1H", "P1H", "P1M", "PT-1H", "PT1S1H", "PTinfH", "PT1Hx",
+    ] {
+        let config = config_with(&[("auto.offset.reset", &format!("by_duration:{duration}"))]);
+        assert!(prepared(&config).is_err(), "{duration}");
     }
 }
 
