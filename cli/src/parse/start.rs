@@ -11,7 +11,7 @@ use keyway::StartAt;
 
 use crate::parse;
 
-const EXPECTED: &str = "earliest, latest, or a time: 2026-12-01T00:00:00Z, 2026-12-01 (UTC), -2h, 2h ago, \
+const EXPECTED: &str = "earliest, latest, or a time: 2026-12-01T00:00:00Z, 2026-12-01 01:00 +01:00, 2026-12-01 (UTC), -2h, 2h ago, \
     or seconds or milliseconds since 1970 (10 or 13 digits)";
 
 const NEEDS_OFFSET: &str =
@@ -140,7 +140,25 @@ fn calendar_time(text: &str) -> Option<Result<Timestamp, String>> {
                 .ok_or_else(|| NEEDS_OFFSET.to_owned()),
         );
     }
-    // `Z` and `UTC` may follow a blank, or a date without a time.
+    let (text, name) = match text.rsplit_once(' ') {
+        Some((rest, name)) if name.chars().all(char::is_alphabetic) => {
+            (rest.trim_end(), Some(name))
+        }
+        _ => (text, None),
+    };
+    // Git, Go and Ruby write a blank before the offset, and Go the zone's name after it.
+    let text = &text.replace(" +", "+").replace(" -", "-");
+    let is_named_utc = name.is_some_and(|name| is_in(&UTC_NAMES, name));
+    if let Ok(time) = text.parse::<Timestamp>() {
+        let offset = Pieces::parse(text).ok()?.to_numeric_offset()?;
+        let is_consistent = offset.seconds() == 0 || !is_named_utc;
+        return Some(
+            is_consistent
+                .then_some(time)
+                .ok_or_else(|| NEEDS_OFFSET.to_owned()),
+        );
+    }
+    // `Z` and `UTC` may follow a date without a time.
     let local = text
         .strip_suffix("UTC")
         .or_else(|| text.strip_suffix(['Z', 'z']))
@@ -155,6 +173,7 @@ fn calendar_time(text: &str) -> Option<Result<Timestamp, String>> {
             _ => false,
         });
     if !is_utc
+        || (name.is_some() && !is_named_utc)
         || pieces
             .to_numeric_offset()
             .is_some_and(|offset| offset.seconds() != 0)
@@ -201,6 +220,14 @@ mod tests {
                     "2026-12-01T01:00:00+01:00",
                     "2026-12-01T01:00:00+0100",
                     "2026-12-01 01:00+01",
+                    "2026-12-01 01:00 +01:00",
+                    "2026-11-30 19:00:00 -0500",
+                    "2026-12-01 00:00:00 +0000 UTC",
+                    "2026-12-01 05:30:00 +0530 IST",
+                    "2026-12-01 00:00 GMT",
+                    "2026-12-01 00:00 utc",
+                    "2026-12-01 00:00 Z",
+                    "2026-12-01 UTC",
                     "2026-12-01T00:00:00.000Z",
                     "2026-12-01T00:00:00",
                     "2026-12-01T00:00",
@@ -265,6 +292,7 @@ mod tests {
             "2026-12-01[Europe/Berlin]",
             "2026-12-01T17:30:00[+05:30]",
             "2026-12-01T17:30:00+05:30 UTC",
+            "2026-12-01 13:00 CET",
             "Tue, 01 Dec 2026 17:30:00 IST",
             "1 Dec 2026 13:00 cet (not GMT)",
             "Tue, 01 Dec 2026 13:00:00 A",
