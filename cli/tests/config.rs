@@ -179,6 +179,30 @@ fn warns_of_typo_and_missing_handler() {
 }
 
 #[test]
+fn stall_timeout_needs_until_end() {
+    for (end, warns) in [("--until-end", false), ("--until-idle 2s", true)] {
+        let options = format!("--brokers mock --generate 1,1,1 --stall-timeout 3h {end}");
+        let (code, checked) = with_file(&mut keyway(&format!("config check {options}")), "");
+        let checked = checked.to_string();
+        assert_eq!(
+            (code, checked.contains("no effect without")),
+            (0, warns),
+            "{checked}"
+        );
+    }
+}
+
+#[test]
+fn wait_warns_of_a_timeout_without_within() {
+    for (within, warns) in [("", true), ("--within 1s", false)] {
+        let line = format!("group wait t/0/0 --timeout 3s {within}");
+        let output = keyway(line.trim_end()).output().expect("the command runs");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(stderr.contains("set --within"), warns, "{stderr}");
+    }
+}
+
+#[test]
 fn lease_is_duration_or_off() {
     for (lease, code) in [("20s", 0), ("off", 0), ("0", 0), ("0s", 0), ("500ms", 2)] {
         let mut check = keyway("config check --json --brokers mock --generate 1,1,1 --lease");

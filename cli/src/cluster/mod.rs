@@ -28,6 +28,8 @@ use crate::properties::{self, BROKERS, GROUP, Properties};
 /// The `group.id` of the admin client for cluster-wide queries. The group has no members and no commits.
 const ADMIN_GROUP: &str = "keyway-viewer";
 
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Options that select the cluster and the consumer group.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
@@ -51,9 +53,9 @@ pub(crate) struct ClusterArgs {
     #[arg(long, value_name = "HOST:PORT,..", short_alias = 'b', aliases = ["bootstrap-server", "bootstrap-servers"])]
     brokers: Option<String>,
 
-    /// Timeout of each request to the cluster
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse::timeout)]
-    timeout: Duration,
+    /// Timeout of each request to the cluster [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = parse::timeout)]
+    timeout: Option<Duration>,
 
     #[command(flatten)]
     properties: Properties,
@@ -64,7 +66,12 @@ pub(crate) struct ClusterArgs {
 
 impl Target {
     pub(crate) fn timeout(&self) -> Duration {
-        self.cluster_args.timeout
+        self.cluster_args.timeout()
+    }
+
+    /// Returns true if `--timeout` is given.
+    pub(crate) fn has_timeout(&self) -> bool {
+        self.cluster_args.timeout.is_some()
     }
 
     /// Returns the dead-letter topic in the service's file or variables.
@@ -117,6 +124,10 @@ impl Target {
 }
 
 impl ClusterArgs {
+    fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(DEFAULT_TIMEOUT)
+    }
+
     fn service_settings(&self) -> Result<ServiceSettings, CliError> {
         ServiceSettings::read(self.file.as_deref())
     }
@@ -125,7 +136,7 @@ impl ClusterArgs {
     pub(crate) fn admin_clients(&self) -> Result<AdminClients, CommandError> {
         Ok(AdminClients {
             connection: self.connection(Some(ADMIN_GROUP), None)?,
-            timeout: self.timeout,
+            timeout: self.timeout(),
         })
     }
 

@@ -11,6 +11,8 @@ use super::{CommandError, Target, print_json, print_text};
 use crate::output::exit;
 use crate::parse::{self, RecordPosition};
 
+const DEFAULT_WITHIN: Duration = Duration::from_secs(60);
+
 /// Wait until the group has committed that a record is done, even if earlier ones are stuck
 ///
 /// Done means that the record will not run: it was handled, skipped, given up or deleted, or the group's offset was set
@@ -28,12 +30,19 @@ pub(crate) struct Args {
     #[arg(value_name = "TOPIC/PARTITION/OFFSET", value_parser = parse::record)]
     record: RecordPosition,
 
-    /// How long to wait. 0s checks once
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse::duration)]
-    within: Duration,
+    /// How long to wait. 0s checks once [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    within: Option<Duration>,
 }
 
 pub(super) fn wait(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
+    if args.target.has_timeout() && args.within.is_none() {
+        tracing::warn!(
+            runbook = crate::output::log::SETTINGS,
+            "--timeout limits each request, and the wait ends after {DEFAULT_WITHIN:?}: set --within to change that"
+        );
+    }
+    let within = args.within.unwrap_or(DEFAULT_WITHIN);
     let group = args.target.open(None, OpenTransactions::LookPast)?;
     let RecordPosition {
         ref topic,
@@ -45,7 +54,7 @@ pub(super) fn wait(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         partition,
         offset,
     };
-    group.wait_for_record(&record, args.within)?;
+    group.wait_for_record(&record, within)?;
     if json {
         print_json(
             &json!({"group": group.id(), "topic": topic, "partition": partition, "offset": offset, "done": true}),

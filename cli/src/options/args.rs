@@ -291,7 +291,7 @@ pub(crate) struct Args {
 
     /// With --until-end: exit with 1 if the group commits no progress towards the end for this long, plus one
     /// --commit-interval. Allow for the session timeout of a member that crashes [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = parse::timeout, requires = "until_end")]
+    #[arg(long, value_name = "DURATION", value_parser = stall_timeout, requires = "until_end")]
     pub(crate) stall_timeout: Option<Duration>,
 
     /// Start at most N records, across all partitions, and exit when N are complete
@@ -395,4 +395,11 @@ pub(crate) enum DeadLetterForm {
     Headers,
     /// In the value, together with the whole record
     Envelope,
+}
+
+/// Parses `--stall-timeout`. Unlike a request's timeout it may exceed an hour, as `--delay` can.
+fn stall_timeout(text: &str) -> Result<Duration, String> {
+    const MIN: Duration = Duration::from_millis(100);
+    let timeout = Some(parse::duration(text)?).filter(|timeout| *timeout >= MIN);
+    timeout.ok_or_else(|| "must be at least 100ms".to_owned())
 }

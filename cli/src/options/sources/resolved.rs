@@ -69,6 +69,9 @@ impl Resolved {
             .chain(overrides_env.empty)
             .collect();
         warnings.extend(omissions::check(&options, &settings, &empty).map_err(CliError::BadInput)?);
+        if options.args.stall_timeout.is_some() && !options.args.until_end {
+            warnings.push("--stall-timeout has no effect without --until-end".to_owned());
+        }
         Ok(Self {
             options,
             settings,
