@@ -56,6 +56,20 @@ fn record_is_done_beside_a_stuck_key() {
 }
 
 #[test]
+fn topic_is_done_at_its_log_ends() {
+    let fixture = Fixture::new(2);
+    let wait =
+        |options: &str| fixture.command(&format!("group wait --topic {}{options}", fixture.name));
+    fixture.fill(0, 100, &["k"]);
+    assert_eq!(wait(" --within 0s").json["error"]["name"], "behind");
+    assert_eq!(wait("-typo").json["error"]["name"], "no_such_topic");
+    let _engine = start(fixture.builder().start_at(StartAt::Earliest));
+    let done = wait("");
+    assert_eq!((done.code, &done.json["done"]), (0, &true.into()));
+    assert_eq!(fixture.offsets()[0], 100);
+}
+
+#[test]
 fn bad_positions_are_errors() {
     let fixture = Fixture::new(1);
     assert_eq!(
