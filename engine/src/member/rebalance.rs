@@ -351,7 +351,8 @@ impl<C: Cluster> Member<C> {
         if let Some(reason) = &found.forbidden_reset {
             return Err(reason.clone());
         }
-        self.partitions.report_deleted(&mut self.cx, slot, found)?;
+        self.partitions
+            .report_deleted(&self.core, &mut self.cx, slot, found)?;
         self.records
             .deferred()
             .check_restored(&self.cx, slot, found.with_key_offsets.as_ref())

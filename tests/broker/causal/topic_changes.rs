@@ -319,6 +319,35 @@ fn rejected_join_starts_no_partition() {
 }
 
 #[test]
+fn one_start_names_all_partitions_with_deleted_records() {
+    in_each_mode(|group| {
+        group.post(0..5);
+        let first = group.both("first", Causal::default()).start();
+        group.until_committed(group.answers(), 5);
+        first.end();
+        group.post(5..10);
+        for partition in 0..2 {
+            let cluster = group.forum.world.cluster;
+            cluster.delete_records(group.questions(), partition, 8);
+        }
+        let error = group
+            .both("second", Causal::default())
+            .start()
+            .join_failed();
+        let StopReason::PositionsDiscardedUnread { partition, .. } = error else {
+            panic!("{error}");
+        };
+        let other = format!(
+            "--topic {} --partition {}",
+            partition.topic,
+            1 - partition.partition
+        );
+        assert!(!telemetry::logged(&["can't start", &other]).is_empty());
+        assert!(telemetry::logged(&["continuing", group.questions()]).is_empty());
+    });
+}
+
+#[test]
 fn deleted_causes_stop_nobody() {
     in_each_mode(|group| {
         group.post(0..10);

@@ -37,11 +37,42 @@ impl CausalRequests {
         gate.join(&rejected);
     }
 
+    /// Returns what the group has delivered of a partition that joins it.
+    fn joining(
+        &self,
+        gate: &CausalGate,
+        partition: &TopicPartition,
+    ) -> Option<(Channel, Delivered)> {
+        let channel = Channel::from_kafka(gate.topic_id(&partition.topic)?, partition.partition)?;
+        Some((channel, *self.delivered.get(&channel)?))
+    }
+
+    /// Checks that retention has deleted no unread records, which may be the causes of records that are still to come. Those that
+    /// `skip_joined` skips don't count.
+    pub(in crate::member::partitions) fn check_deleted(
+        &self,
+        gate: &CausalGate,
+        partition: &TopicPartition,
+        restored: &Restored,
+    ) -> Result<(), StopReason> {
+        let joining = self.joining(gate, partition);
+        let skipped_to = joining.map(|(_, delivered)| delivered.position().next());
+        match restored.committed {
+            Some(committed) if Some(committed).max(skipped_to) < Some(restored.start) => {
+                Err(StopReason::PositionsDiscardedUnread {
+                    partition: partition.clone(),
+                    committed: committed.get(),
+                    log_start: restored.start.get(),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the start state of a partition. One that joins the group starts after the records whose effects have run.
     ///
     /// # Errors
-    /// If that would skip records without `skip_joined`. Or if retention has deleted unread records, which may be the causes of
-    /// records that are still to come.
+    /// If that would skip records without `skip_joined`.
     pub(in crate::member::partitions) fn adjust_start(
         &self,
         gate: &CausalGate,
@@ -51,10 +82,7 @@ impl CausalRequests {
         let mut restored = found.restored.clone();
         // No old record runs in a topic that is added at its end, even if a member without it has just run a newer one's effect.
         let is_at_end = restored.committed.is_none() && Some(restored.start) == found.log_end;
-        let joining = gate
-            .topic_id(&partition.topic)
-            .and_then(|topic| Channel::from_kafka(topic, partition.partition))
-            .and_then(|channel| Some((channel, *self.delivered.get(&channel)?)));
+        let joining = self.joining(gate, partition);
         let mut resume_at = restored.committed.unwrap_or(restored.start);
         if let (Some((channel, delivered)), false) = (joining, is_at_end) {
             warn_if_inexact(partition, channel, delivered);
@@ -66,13 +94,6 @@ impl CausalRequests {
                 }));
             }
             resume_at = resume_at.max(position.next());
-        }
-        if let Some(committed) = restored.committed.filter(|_| resume_at < restored.start) {
-            return Err(StopReason::PositionsDiscardedUnread {
-                partition: partition.clone(),
-                committed: committed.get(),
-                log_start: restored.start.get(),
-            });
         }
         // A start below the commit follows a truncation, whose new records have no effects yet.
         if resume_at > restored.start && Some(resume_at) > restored.committed {
