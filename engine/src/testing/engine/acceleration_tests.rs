@@ -155,6 +155,11 @@ fn backlog_takes_short_steps() {
     fast.second();
     slow.second();
     assert!(fast.is_accelerated() && !slow.is_accelerated());
+    let mut pages = fast
+        .members
+        .iter_mut()
+        .map(|it| it.answer("GET", "/status").body);
+    assert!(pages.any(|page| page.contains(r#""accelerated":true"#)));
     assert!(
         fast.started() > 8 * slow.started(),
         "{} and {}",
