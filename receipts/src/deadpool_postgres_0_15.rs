@@ -31,7 +31,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::tokio_postgres::{Error, IsolationLevel};
+use deadpool_postgres::tokio_postgres::{Error, IsolationLevel, SimpleQueryMessage};
 use deadpool_postgres::{
     BuildError, Client, ClientWrapper, GenericClient, Hook, HookError, Manager, Metrics, Pool,
     Runtime, Transaction,
@@ -39,7 +39,10 @@ use deadpool_postgres::{
 use keyway::{Engine, Failure};
 use tokio::time::timeout;
 
-use crate::driver::{Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, classify_server_error};
+use crate::driver::{
+    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error,
+    was_write_rejected_within,
+};
 use crate::owner::is_serializable;
 use crate::{Executor, Receipts};
 
@@ -47,7 +50,9 @@ use crate::{Executor, Receipts};
 const PING_AFTER: Duration = Duration::from_secs(1);
 
 /// Creates a pool with a connection for each concurrent call, and one for pruning. Unlike deadpool's default, it replaces the
-/// connections to a server that has gone silent. Pass `Manager::new(url.parse()?, tls)`, with your TLS connector or `NoTls`.
+/// connections to a server that has gone silent, and those to a read-only server after [`classify`] has seen that reject a write.
+///
+/// Pass `Manager::new(url.parse()?, tls)`, with your TLS connector or `NoTls`.
 ///
 /// # Errors
 /// Those of deadpool's builder.
@@ -76,7 +81,8 @@ impl HealthCheck {
         metrics: &Metrics,
     ) -> Result<(), HookError> {
         let taken_at = metrics.recycled.unwrap_or(metrics.created);
-        if taken_at.elapsed() < PING_AFTER {
+        let may_be_read_only = was_write_rejected_within(taken_at.elapsed());
+        if taken_at.elapsed() < PING_AFTER && !may_be_read_only {
             return Ok(());
         }
         let timed_out_at = || {
@@ -86,13 +92,22 @@ impl HealthCheck {
         };
         // One timeout stands for all connections that were not taken since, or a call would wait for each in turn.
         if *timed_out_at() < Some(taken_at) {
-            match timeout(PING_TIMEOUT, client.batch_execute("")).await {
-                Ok(result) => return result.map_err(HookError::Backend),
+            let ping = if may_be_read_only { SHOW_READ_ONLY } else { "" };
+            match timeout(PING_TIMEOUT, client.simple_query(ping)).await {
+                Ok(result) => return reject_read_only(&result.map_err(HookError::Backend)?),
                 Err(_) => *timed_out_at() = Some(Instant::now()),
             }
         }
         Err(HookError::message("the server does not respond"))
     }
+}
+
+fn reject_read_only(response: &[SimpleQueryMessage]) -> Result<(), HookError> {
+    let is_on = |message: &SimpleQueryMessage| matches!(message, SimpleQueryMessage::Row(row) if matches!(row.try_get(0), Ok(Some("on"))));
+    if response.iter().any(is_on) {
+        return Err(HookError::message("the server is read-only"));
+    }
+    Ok(())
 }
 
 /// Takes a connection from the pool.

@@ -1,14 +1,34 @@
 //! What the adapters for all drivers share.
 
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use keyway::{Failure, Outcome};
+
+use crate::executor::READ_ONLY;
 
 /// The max time to open a connection.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection that does not respond to a ping for this long is closed. After a failover, the old server may never close it.
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns `on` on a standby, and on a primary that was demoted in place. Send it unprepared, so that it passes any pooler.
+pub(crate) const SHOW_READ_ONLY: &str = "SHOW transaction_read_only";
+
+/// When a read-only server last rejected a write. All pools share it, since an error does not name its pool.
+///
+/// Such a server keeps its connections open after its address has moved to the new primary. So a pool checks its older connections
+/// before reuse. It accepts new ones unchecked: sqlx would hide the error, and a shared pool could not read.
+static WRITE_REJECTED_AT: Mutex<Option<Instant>> = Mutex::new(None);
+
+/// Returns true if a read-only server has rejected a write within this time.
+pub(crate) fn was_write_rejected_within(time: Duration) -> bool {
+    let at = *WRITE_REJECTED_AT
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    at.is_some_and(|at| at.elapsed() <= time)
+}
 
 /// The pruner's executor. It is private, so that no claim can run on a pool.
 pub(crate) struct Autocommit<'p, P> {
@@ -33,6 +53,11 @@ pub(crate) fn classify_server_error(
     constraint: Option<String>,
     error: impl Into<Failure>,
 ) -> Failure {
+    if sqlstate == READ_ONLY {
+        *WRITE_REJECTED_AT
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
     let failure = crate::classify(sqlstate, error);
     match (failure.clone().into(), constraint) {
         (Outcome::GiveUp(reason), Some(name)) => {

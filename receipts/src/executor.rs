@@ -13,6 +13,9 @@ const STATEMENT: &str = "SELECT keyway_receipts($1)";
 /// The other transaction has committed, so a retry can succeed at once. The delay limits the work wasted on a contended row.
 const CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
+/// The SQLSTATE of a write to a read-only server.
+pub(crate) const READ_ONLY: &str = "25006";
+
 const POOLER_HINT: &str = "a pooler in transaction mode must support prepared statements: use PgBouncer 1.21 or later with \
                            max_prepared_statements above 0, or session mode";
 
@@ -75,7 +78,7 @@ pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
             "run keyway_receipts::SCHEMA, and check the search_path",
         )),
         (_, "40001") => postpone(CONFLICT_DELAY, true, failure),
-        (_, "25006") => Failure::unavailable(failure),
+        (_, READ_ONLY) => Failure::unavailable(failure),
         (Some("22" | "23"), _) => Failure::give_up(format!("rejected with SQLSTATE {sqlstate}")),
         (Some("08"), _)
         | (_, "25P03" | "25P04" | "57P01" | "57P02" | "57P03" | "57P04" | "57P05") => {

@@ -27,19 +27,25 @@
 
 use std::convert::Infallible;
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
 use keyway::{Engine, Failure};
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{Error, PgConnection, PgPool, PgTransaction, Postgres};
+use sqlx::{Error, PgConnection, PgPool, PgTransaction, Postgres, Row as _};
 use tokio::time::timeout;
 
-use crate::driver::{Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, classify_server_error};
+use crate::driver::{
+    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error,
+    was_write_rejected_within,
+};
 use crate::owner::is_serializable;
 use crate::{Executor, Receipts};
 
-/// Creates a pool with a connection for each concurrent call, and one for pruning. It connects on first use. A pool with your
-/// own options works too.
+/// Creates a pool with a connection for each concurrent call, and one for pruning. It connects on first use, and replaces
+/// its connections to a read-only server after [`classify`] has seen that reject a write.
+///
+/// A pool with your own options works too. Start from this pool's `options().clone()` to keep that check.
 ///
 /// # Errors
 /// If the URL is invalid.
@@ -52,7 +58,16 @@ pub fn pool(url: &str, concurrency: u32) -> Result<PgPool, Error> {
     Ok(PgPoolOptions::new()
         .max_connections(concurrency.saturating_add(1))
         .acquire_timeout(CONNECT_TIMEOUT)
+        .before_acquire(|connection, metadata| Box::pin(is_reusable(connection, metadata.age)))
         .connect_lazy_with(options))
+}
+
+async fn is_reusable(connection: &mut PgConnection, age: Duration) -> Result<bool, Error> {
+    if !was_write_rejected_within(age) {
+        return Ok(true);
+    }
+    let row = sqlx::Executor::fetch_one(connection, SHOW_READ_ONLY).await?;
+    Ok(row.try_get::<&str, _>(0)? != "on")
 }
 
 /// Takes a connection from the pool. Use it instead of the pool's own `begin` and `acquire`, whose connections never return if

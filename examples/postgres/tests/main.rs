@@ -20,6 +20,7 @@ mod program;
 mod proxy;
 mod pruner;
 mod pruning;
+mod read_only_server;
 mod released;
 mod replays;
 mod restores;

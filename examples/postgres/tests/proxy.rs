@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -33,6 +33,7 @@ impl Held {
 /// It listens until the process exits.
 pub(crate) struct Proxy {
     pub(crate) port: u16,
+    server_port: AtomicU16,
     transactions: AtomicU64,
     /// Connections of an earlier generation are silent.
     generation: AtomicU64,
@@ -44,6 +45,7 @@ impl Proxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let proxy = Arc::new(Self {
             port: listener.local_addr().unwrap().port(),
+            server_port: AtomicU16::new(server_port),
             transactions: AtomicU64::new(0),
             generation: AtomicU64::new(0),
             wanted: Mutex::default(),
@@ -51,6 +53,7 @@ impl Proxy {
         let shared = Arc::clone(&proxy);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
+                let server_port = shared.server_port.load(SeqCst);
                 if let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)) {
                     let (client, server) = (Arc::new(client), Arc::new(server));
                     shared.relay(Arc::clone(&client), Arc::clone(&server), round_trip);
@@ -73,6 +76,11 @@ impl Proxy {
     /// Discards all that the open connections send from now on, as after a failover. New connections work.
     pub(crate) fn silence(&self) {
         self.generation.fetch_add(1, SeqCst);
+    }
+
+    /// Sends new connections to another server, as a changed DNS entry does. The open ones stay.
+    pub(crate) fn redirect(&self, server_port: u16) {
+        self.server_port.store(server_port, SeqCst);
     }
 
     /// Returns the number of transactions that the server has committed or rolled back.
