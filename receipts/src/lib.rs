@@ -25,7 +25,7 @@ pub use self::executor::{Executor, classify};
 /// the `search_path`, and otherwise the path's first.
 ///
 /// Several members may run it at once, and beside members of an earlier release. If the schema is current or newer, it changes
-/// nothing and needs no privileges. A role that may not upgrade the schema of 0.1.6 gets a warning, and keeps using that.
+/// nothing and needs no privileges. A role that may not upgrade the schema of 0.1.6 or 0.1.7 gets a warning, and keeps using that.
 pub const SCHEMA: &str = include_str!("schema.sql");
 
 /// The receipts of one consumer group in one database. Clones share their state.

@@ -7,7 +7,7 @@ DO $install$
 DECLARE
     installed int := 0;
     callers_path CONSTANT text := current_setting('search_path');
-    is_hidden boolean;
+    own_path text;
     home text;
     new_tables text;
     role_id oid;
@@ -16,7 +16,7 @@ PERFORM pg_advisory_xact_lock(hashtext('keyway_receipts'));
 IF EXISTS (SELECT FROM pg_proc WHERE proname = 'receipts_version' AND pg_function_is_visible(oid)) THEN
     installed := receipts_version();
 END IF;
-IF installed >= 3 THEN RETURN; END IF;
+IF installed > 3 THEN RETURN; END IF;
 
 -- An upgrade stays in its schema, since new tables in an earlier one would hide the receipts.
 home := coalesce(
@@ -25,9 +25,9 @@ home := coalesce(
     quote_ident(current_schema),
     callers_path
 );
--- A migration tool may have another path than the service.
-is_hidden := home = 'keyway' AND EXISTS (SELECT FROM pg_class WHERE relname IN ('receipts', 'floors') AND relnamespace::regnamespace::text <> home);
 PERFORM set_config('search_path', home, true);
+
+IF installed < 3 THEN
 
 -- A log is one partition as one group reads it: 'NAME/TOPIC_ID/PARTITION'.
 CREATE TABLE IF NOT EXISTS receipts (log text COLLATE "C", kafka_offset bigint, PRIMARY KEY (log, kafka_offset));
@@ -393,15 +393,28 @@ LOOP
         || CASE role_id WHEN 0 THEN 'PUBLIC' ELSE role_id::regrole::text END;
 END LOOP;
 
--- The application's own `receipts` or `floors` come first on the path, so these set their own.
-IF is_hidden THEN
+END IF; -- installed < 3
+
+-- The application's own `receipts` or `floors` come before `keyway` on the path, and may be created at any time. So these functions
+-- set their own path. 0.1.7 has set it only if such a table existed, and renaming the schema outdates it.
+own_path := (
+    SELECT setting FROM pg_proc, unnest(proconfig) AS setting
+    WHERE oid = to_regprocedure('keyway_receipts(text[])') AND starts_with(setting, 'search_path=') AND installed = 3
+);
+IF (home = 'keyway' AND own_path IS NULL) OR (home <> 'keyway' AND own_path = 'search_path=keyway') THEN
     ALTER FUNCTION keyway_receipts(text[]) SET search_path FROM CURRENT;
     ALTER FUNCTION confirm_receipts(text) SET search_path FROM CURRENT;
+    -- A history that names the application's table would now look like a restore.
+    UPDATE receipt_names SET history = regexp_replace(history, '/[0-9]+', '/' || 'receipts'::regclass::oid)
+    WHERE split_part(history, '/', 2) IN (SELECT oid::text FROM pg_class WHERE relname = 'receipts' AND oid <> 'receipts'::regclass);
+    IF FOUND THEN
+        RAISE WARNING 'claims went into your own table receipts: delete those rows, and check for records that were applied twice';
+    END IF;
 END IF;
 PERFORM set_config('search_path', callers_path, true);
 
--- A service whose role owns nothing must still start.
-EXCEPTION WHEN insufficient_privilege THEN
+-- A service must still start if its role owns nothing, or during a failover.
+EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN
     IF installed < 2 THEN RAISE; END IF;
-    RAISE WARNING 'the receipts'' schema stays at version %: run this as its owner (%)', installed, SQLERRM;
+    RAISE WARNING 'the receipts'' schema, version %, is not upgraded: run this as its owner (%)', installed, SQLERRM;
 END $install$;

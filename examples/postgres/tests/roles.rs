@@ -5,7 +5,7 @@ use keyway_tests::postgres::Postgres;
 
 use crate::fixture::Ledger;
 use crate::member::Handler;
-use crate::schema::{SCHEMA_0_1_6, Schema, Session};
+use crate::schema::{SCHEMA_0_1_6, SCHEMA_0_1_7, Schema, Session};
 use crate::service::Variant;
 
 fn sql_of_manual(first_word: &str) -> &'static str {
@@ -90,6 +90,74 @@ fn applications_table_is_left_alone() {
              SELECT transfer_receipts('n', 'g'), receipt_resets('n'), confirm_receipts('n')"
         ));
         assert_eq!(rows.unwrap()[..4], [claim, "5s", "7", "pruned"]);
+    }
+}
+
+const APPLICATIONS_TABLE: &str = "CREATE TABLE receipts (account text, cents bigint)";
+
+/// Returns a session of the role `service`, with the manual's schema `keyway`.
+fn session_with_own_schema(server: &Postgres) -> Session {
+    let session = Session::open(&server.url(server.port()));
+    let create = sql_of_manual("CREATE");
+    let set_up = format!(
+        "CREATE ROLE service; CREATE ROLE other; GRANT CREATE ON SCHEMA public TO service; {create}
+         GRANT USAGE ON SCHEMA keyway TO other; SET ROLE service; SET search_path = public, keyway"
+    );
+    session.query(&set_up).unwrap();
+    session
+}
+
+#[track_caller]
+fn assert_claims_are_keyways(session: &Session) {
+    let claim = "SELECT keyway_receipts('{claim_optimistically,a,1}');";
+    let rows = session.query(&format!("{claim} {claim} TABLE public.receipts"));
+    assert_eq!(rows.unwrap(), ["{new}", "{[]}"]);
+}
+
+fn is_restored(session: &Session) -> bool {
+    let rows = session.query("SELECT keyway_receipts('{is_restored,n,a,0,0,0,0}')");
+    rows.unwrap() != ["{false}"]
+}
+
+#[test]
+fn applications_later_table_is_left_alone() {
+    let server = Postgres::dedicated();
+    let session = session_with_own_schema(&server);
+    session.query(SCHEMA).unwrap();
+    assert!(!is_restored(&session));
+    session.query(APPLICATIONS_TABLE).unwrap();
+    assert_claims_are_keyways(&session);
+    session.query("SELECT confirm_receipts('n')").unwrap();
+    assert!(!is_restored(&session));
+}
+
+#[test]
+fn upgrade_leaves_a_later_table_and_reports_no_restore() {
+    let server = Postgres::dedicated();
+    let session = session_with_own_schema(&server);
+    let register = "SELECT register_receipts('n', 'g')";
+    let lose_writes = "UPDATE receipt_names SET history = 'restored'";
+    for (before, after, was_restored) in [
+        (format!("{register}; {APPLICATIONS_TABLE}"), "", false),
+        (format!("{APPLICATIONS_TABLE}; {register}"), "", false),
+        (register.to_owned(), APPLICATIONS_TABLE, false),
+        (
+            format!("{register}; {lose_writes}"),
+            APPLICATIONS_TABLE,
+            true,
+        ),
+    ] {
+        session
+            .query(&format!("BEGIN; {SCHEMA_0_1_7} {before}"))
+            .unwrap();
+        // A role that owns nothing still starts, and a member of 0.1.7 does not undo the upgrade.
+        let starts =
+            format!("SET ROLE other; {SCHEMA} SET ROLE service; {SCHEMA} {SCHEMA} {after};");
+        let (schema_0_1_7, _) = SCHEMA_0_1_7.split_once("CREATE TABLE accounts").unwrap();
+        session.query(&format!("{starts} {schema_0_1_7}")).unwrap();
+        assert_claims_are_keyways(&session);
+        assert_eq!(is_restored(&session), was_restored, "{before}");
+        session.query("ROLLBACK").unwrap();
     }
 }
 
