@@ -3,15 +3,10 @@
 //! Every operation is a call of one SQL function, from text to text. That keeps adapters short, and a pooler that confuses
 //! prepared statements can't take one of ours for another.
 
-use std::time::Duration;
-
-use keyway::for_receipts::postpone;
+use keyway::for_receipts::{CONFLICT_DELAY, postpone};
 use keyway::{Failure, Outcome};
 
 const STATEMENT: &str = "SELECT keyway_receipts($1)";
-
-/// The other transaction has committed, so a retry can succeed at once. The delay limits the work wasted on a contended row.
-const CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
 /// The SQLSTATE of a write to a read-only server.
 pub(crate) const READ_ONLY: &str = "25006";
@@ -64,7 +59,7 @@ pub(crate) fn unexpected_result() -> Failure {
 /// | an invalid value or a constraint violation (classes 22 and 23) | [`Failure::give_up`], without the message, which quotes the record |
 /// | the server has ended the session | [`Failure::connection_lost`] |
 /// | the server is read-only, or a pooler has lost a prepared statement | [`Failure::unavailable`] |
-/// | a serialization failure (40001), which pruning causes too | the record is postponed by 100 ms, and uses no attempt. A batch whose own statement fails is split |
+/// | a serialization failure (40001), which pruning causes too | the record is postponed by 100 ms, and uses no attempt. After a minute of only those, its key shows as stuck. A batch whose own statement fails is split |
 /// | any other, such as a deadlock or a timeout | a retry |
 pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
     let failure = error.into();

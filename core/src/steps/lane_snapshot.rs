@@ -193,7 +193,7 @@ pub(crate) struct LaneScanner<'a, P> {
     pub(crate) routes: &'a [Route<P>],
     pub(crate) wall: WallClock,
     pub(crate) accessors: &'a PayloadAccessors<P>,
-    /// The records whose handler calls hang.
+    /// The records whose handler calls hang, or whose database transactions keep conflicting.
     pub(crate) hanging: &'a BTreeSet<(PartitionSlot, Offset)>,
     /// The max number of lanes in [`LaneSnapshot::failing`].
     pub(crate) max_failing: usize,
@@ -219,6 +219,10 @@ impl<P> LaneScanner<'_, P> {
     pub(super) fn add_lane(&self, index: LaneIndex, lane: &Lane<P>, sums: &mut LaneSums) {
         if lane.in_flight > 0 {
             self.add_if_hung(index, (lane.slot, lane.first_in_flight), sums);
+        } else if !self.hanging.is_empty() {
+            if let Some(front) = lane.front() {
+                self.add_if_hung(index, (lane.slot, front), sums);
+            }
         }
         let partition = &self.partitions[lane.slot.index()];
         let route = &self.routes[partition.route.index()];

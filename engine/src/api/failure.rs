@@ -11,6 +11,13 @@ use crate::api::decode::Undecodable;
 use crate::api::last_formatted;
 use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 
+/// The delay after a conflict of a database transaction. The other transaction has committed, so a retry can succeed at once,
+/// but the delay limits the work wasted on a contended row.
+///
+/// Released programs see a conflict as [`Outcome::Postpone`], which has only a delay. The odd nanosecond tells it from a
+/// handler's own postponement.
+pub const CONFLICT_DELAY: Duration = Duration::from_nanos(100_000_001);
+
 /// The 4xx statuses that the record does not cause. An ingress responds 404 during a deployment, a gateway 401 while a token is
 /// rotated, and a server 409 while it still processes the first request with the same idempotency key.
 const TRANSIENT_STATUSES: [u16; 7] = [401, 403, 404, 405, 408, 409, 425];

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+pub use crate::api::failure::CONFLICT_DELAY;
 use crate::api::failure::Failure;
 pub use crate::api::origin::Replay;
 use crate::api::origin::{REPLAY_HEADER, is_replay_header};
@@ -44,8 +45,8 @@ pub fn report_trouble(engine: &Engine, kind: TroubleKind, source: usize, error: 
     engine.shared_status.report_trouble((kind, source), error);
 }
 
-/// Makes a failure [postpone](crate::Outcome::Postpone) its record, which uses no attempt and raises no alarm. With
-/// `splits_batch`, one record may have caused it, so a batch of several fails and is split.
+/// Makes a failure [postpone](crate::Outcome::Postpone) its record, which uses no attempt. With [`CONFLICT_DELAY`], a record
+/// that keeps doing so shows as stuck. With `splits_batch`, one record may have caused it, so a batch of several fails and is split.
 pub fn postpone(delay: Duration, splits_batch: bool, failure: Failure) -> Failure {
     failure.postponed(delay, splits_batch)
 }

@@ -19,6 +19,7 @@ mod causal_topic_lists;
 mod circuits;
 mod cluster;
 mod combinations;
+mod conflicts;
 mod connections;
 mod convenience;
 mod crashes;

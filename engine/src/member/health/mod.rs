@@ -345,9 +345,16 @@ impl HealthMonitor {
         now: Timestamp,
     ) {
         let stuck = view.records.calls().stuck_records();
+        let conflicts = view.records.conflicts();
+        let blocking = stuck
+            .iter()
+            .copied()
+            .chain(conflicts.stuck_records())
+            .collect();
         let (mut core_status, mut lanes) =
             view.core
-                .periodic_status(&mut self.lane_scan, &stuck, MAX_TROUBLES, now);
+                .periodic_status(&mut self.lane_scan, &blocking, MAX_TROUBLES, now);
+        let conflicting_keys = conflicts.add_failing_keys(&mut lanes, cx, now);
         let dispatched = core_status.running;
         view.records.discount_queued(view.core, &mut core_status);
         let queued = dispatched - core_status.running;
@@ -375,6 +382,7 @@ impl HealthMonitor {
         self.add_sample(&mut status, &lanes, queued, now);
         self.fetches.check(fetch_stats, &mut status, cx, now);
         let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));
+        of_topics.extend(conflicting_keys);
         of_topics.extend(self.fetch_states.troubles(&status, now));
         of_topics.extend(view.partitions.unowned_troubles(now));
         of_topics.extend(view.partitions.causal_trouble(now));

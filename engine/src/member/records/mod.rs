@@ -9,6 +9,7 @@
 //!
 //! This is the hot path. It reuses its buffers, and does not allocate per record.
 
+mod conflicts;
 mod deferred;
 mod deliver;
 mod early;
@@ -30,6 +31,7 @@ use std::time::Duration;
 use keyway_causal::TopicId;
 use keyway_core::{CommitPlan, PartitionSlot, RouteId, Task, Timestamp, WorkerIndex};
 
+use self::conflicts::Conflicts;
 pub(super) use self::deferred::DeferredKeys;
 use self::deliver::Delivery;
 use self::early::EarlyRecords;
@@ -73,6 +75,7 @@ pub(crate) struct Records {
     early: EarlyRecords,
     deferred: DeferredKeys,
     stuck_calls: StuckCallDetector,
+    conflicts: Conflicts,
     progress: ProcessingStats,
     /// A buffer for the tasks that are reclaimed from a worker.
     reclaimed: Vec<Task<Message>>,
@@ -108,6 +111,7 @@ impl Records {
             early: EarlyRecords::new(settings),
             deferred: DeferredKeys::new(settings),
             stuck_calls: StuckCallDetector::new(settings),
+            conflicts: Conflicts::new(settings),
             progress: ProcessingStats::default(),
             reclaimed: Vec::new(),
             workers_checked_at: Timestamp::default(),
@@ -297,6 +301,11 @@ impl Records {
     /// Logs newly stuck calls, and keeps the scan for the status.
     pub(crate) fn finish_call_scan(&mut self, scan: CallScan, cx: &Context, now: Timestamp) {
         self.stuck_calls.finish_scan(scan, cx, now);
+        self.conflicts.forget_old(now);
+    }
+
+    pub(crate) fn conflicts(&self) -> &Conflicts {
+        &self.conflicts
     }
 
     /// Returns the handler calls in flight, as of the last scan.

@@ -65,6 +65,7 @@ impl Records {
         while let Some(results) = self.reports.try_next() {
             // Retry delays are measured from this time, so it must not be earlier than the failure.
             now = cx.now();
+            self.conflicts.on_report(&results.report, cx, now);
             self.apply_results(core, results, now);
         }
         self.progress.set_completed(core.counters().completed, now);

@@ -296,7 +296,14 @@ const TROUBLES = {
     advice: "Restart this member to run the record again, and give the handler a timeout.",
     note: "a call is stuck",
   }),
-  key_fails: (trouble, status) => ({
+  // Without an attempt, its transaction keeps conflicting.
+  key_fails: (trouble, status) => trouble.attempt == null ? {
+    title: `${keyOf(trouble)} is stuck`,
+    facts: behindIt(trouble) + notDeferred(trouble, status),
+    next: "It is retried until it succeeds.",
+    advice: "Shorten its transaction, or run it at READ COMMITTED.",
+    note: "a key is stuck",
+  } : ({
     title: `${keyOf(trouble)} is failing`,
     facts: attempts(trouble) + notDeferred(trouble, status),
     next: nextAttempt(trouble),
