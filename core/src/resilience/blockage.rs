@@ -15,7 +15,8 @@
 //! times as long, and from [`OUTAGE_FAILURES`] on there is none. An outage that builds up slowly has successes until every key has
 //! failed, so the first failures among the last few successes count too.
 //!
-//! A new owner of blocked keys has no success to go by. It makes the same trials without evidence, at most [`BLIND_TRIALS`] times.
+//! A new owner of blocked keys has no success to go by, or a few among many failures. It makes the same trials without evidence, at
+//! most [`BLIND_TRIALS`] times.
 //!
 //! The price is a healthy record that is given up in an outage which begins like a blockage.
 
@@ -76,6 +77,7 @@ impl Blockage {
     pub(super) fn record_success(&mut self, records: usize, began: Timestamp) {
         self.accepted_at = self.accepted_at.max(began);
         // After a trial, a success shows that those failures were bad records.
+        self.outage_at.take_if(|_| self.trial_at.is_some());
         self.recent_failures = match self.trial_at {
             None if self.recent_failures >= 0.5 => {
                 self.recent_failures.min(MAX_EARLIER_FAILURES) * DECAY.powi(records as i32)
@@ -170,6 +172,8 @@ impl Blockage {
 #[derive(Debug, Default)]
 pub(super) struct BlindTrials {
     is_blind: bool,
+    /// By how many its first failures outnumber its successes since then. Once they have not, this stays 0.
+    excess_failures: usize,
     /// The trials since the last success. A rebalance keeps them.
     count: u32,
     next_at: Timestamp,
@@ -178,13 +182,22 @@ pub(super) struct BlindTrials {
 
 impl BlindTrials {
     #[inline]
-    pub(super) fn record_success(&mut self) {
+    pub(super) fn record_success(&mut self, records: usize) {
         (self.is_blind, self.count, self.next_at) = (false, 0, Timestamp::ZERO);
+        self.excess_failures = self.excess_failures.saturating_sub(records);
+    }
+
+    /// The last few free keys may get one success each, after which the blocked ones have their first failures, as in an outage.
+    fn record_failure(&mut self, call: &Call, without_success: Duration) {
+        if self.is_blind || self.excess_failures > 0 {
+            self.excess_failures += usize::from(call.last_failure.is_none());
+            self.is_blind |= without_success >= BLIND_INTERVAL;
+        }
     }
 
     /// Records that a limit on dead letters has opened the breaker. Those were trials enough, until the next assignment.
     pub(super) fn record_dead_letter_limit(&mut self) {
-        self.is_blind = false;
+        (self.is_blind, self.excess_failures) = (false, 0);
     }
 }
 
@@ -208,6 +221,8 @@ impl Resilience {
         for call in lanes.filter_map(|calls| calls.iter().find(has_failed)) {
             let kind = call.failure_kind(self.successes());
             self.blockage.record_failure(call, kind, weight, calls.now);
+            let without_success = calls.now.since(self.blockage.accepted_at);
+            self.blind_trials.record_failure(call, without_success);
             let tenants = self.tenants.as_mut();
             if let Some(state) = tenants.and_then(|it| it.state_mut(call.tenant)) {
                 state.blockage.record_failure(call, kind, weight, calls.now);
