@@ -186,7 +186,10 @@ fn dispatch(
         }
         if let Some(assignment) = member.current(task.at.slot, task.at.epoch) {
             assignment.in_flight.insert(task.at.offset.get());
-            assignment.behind_rollback.remove(&task.at.offset.get());
+            if assignment.behind_rollback.remove(&task.at.offset.get()) {
+                let retry = assignment.retries.entry(task.at.offset.get());
+                retry.and_modify(|(_, due)| *due = world.now);
+            }
         }
     }
     let lanes: Vec<Lane> = tasks
