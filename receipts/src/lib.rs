@@ -13,7 +13,6 @@ mod restore;
 #[cfg(feature = "with-sqlx-0_9")]
 pub mod sqlx_0_9;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
@@ -41,8 +40,6 @@ struct Shared {
     skipped_replays: AtomicU64,
     /// The range that the pruner has written last.
     latest_range: RwLock<restore::SeenRange>,
-    /// For each log, a range that the pruner has read, and that may be newer than `latest_range`.
-    inherited_ranges: RwLock<BTreeMap<String, restore::SeenRange>>,
     waits_after_restore: AtomicBool,
 }
 
@@ -56,7 +53,6 @@ impl Receipts {
             owner: RwLock::default(),
             skipped_replays: AtomicU64::new(0),
             latest_range: RwLock::default(),
-            inherited_ranges: RwLock::default(),
             waits_after_restore: AtomicBool::new(false),
         }))
     }

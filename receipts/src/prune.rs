@@ -45,7 +45,6 @@ impl Receipts {
             logs: HashMap::new(),
             latest_range: SeenRange::default(),
             completed: 0,
-            writes: 0,
             confirmed_history: String::new(),
             is_restored: false,
             has_old_schema: false,
@@ -87,8 +86,6 @@ struct Pruner<'p> {
     latest_range: SeenRange,
     /// How many records the member had completed before that range was written.
     completed: u64,
-    /// How many ranges and counters this pruner has written.
-    writes: u64,
     /// As of the last response.
     confirmed_history: String,
     is_restored: bool,
@@ -98,8 +95,6 @@ struct Pruner<'p> {
 /// How far a log is pruned.
 struct Progress {
     range: SeenRange,
-    /// The pruner's `writes` when it first saw that range.
-    writes_before: u64,
     /// The offset at which the last deletion has ended.
     resume_at: i64,
     rescanned_at: Instant,
@@ -110,7 +105,6 @@ impl Default for Progress {
     fn default() -> Self {
         Self {
             range: SeenRange::default(),
-            writes_before: 0,
             resume_at: 0,
             rescanned_at: Instant::now(),
             pruned_at: Instant::now(),
@@ -144,9 +138,6 @@ impl Pruner<'_> {
                 .iter()
                 .map(|(log, _)| (log.clone(), self.logs.remove(log).unwrap_or_default())),
         );
-        receipts
-            .inherited_ranges()
-            .retain(|log, _| self.logs.contains_key(log));
         let owner = timeout(
             QUERY_TIMEOUT,
             receipts.refresh_owner(pool, group_of_member(&status)),
@@ -235,23 +226,12 @@ impl Pruner<'_> {
                 [] => range.clone(),
             };
             let is_new = is_new == 1 || !counter.is_empty();
-            if (start, end) != (progress.range.start, progress.range.end) {
-                progress.writes_before = self.writes;
-            }
             if !written.is_empty() && (is_new || latest.is_empty()) {
                 latest.clone_from(&written);
                 self.receipts.set_latest_range(written);
                 if is_new {
                     self.completed = completed;
-                    self.writes += 1;
                 }
-            }
-            // If the database still has this range after a later write, a backup that lacks it lacks that write too.
-            let mut inherited = self.receipts.inherited_ranges();
-            if range.is_empty() || self.writes > progress.writes_before {
-                inherited.remove(&range.log);
-            } else {
-                inherited.insert(range.log.clone(), range.clone());
             }
             (progress.range, progress.resume_at) = (range, resume_at);
         }
@@ -269,7 +249,6 @@ impl Pruner<'_> {
                 self.receipts.set_latest_range(SeenRange::default());
                 self.latest_range = SeenRange::default();
                 self.logs.clear();
-                self.receipts.inherited_ranges().clear();
             }
         }
         self.has_old_schema = is_old;

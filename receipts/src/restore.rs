@@ -3,13 +3,9 @@
 //! The SQL function compares the server's identifiers and timeline, but a restored snapshot keeps those. So a member also sends the
 //! range that it has written last. A backup that lacks any of the member's ranges lacks that one, and since each prune checks it
 //! first, no prune can cover the loss up. While no range grows, as behind a stuck key, a progress counter takes its place.
-//!
-//! A member also inherits ranges from its partitions' former owners, and can't know which is the newest. So claims check each of
-//! them, until the member has written a later one.
 
-use std::collections::BTreeMap;
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
-use std::sync::{PoisonError, RwLockWriteGuard};
 use std::time::Instant;
 
 use keyway::Failure;
@@ -70,44 +66,30 @@ impl Receipts {
         if owner.has_old_schema {
             return Err(Failure::unavailable(OLD_SCHEMA));
         }
-        for range in self.ranges_to_check() {
-            let mut arguments = vec![self.0.name.clone()];
-            arguments.extend(range.arguments());
-            arguments.push(
-                range
-                    .seen_at
-                    .map_or(0, |at| at.elapsed().as_millis())
-                    .to_string(),
-            );
-            if call(tx, "is_restored", arguments).await? != ["false"] {
-                return Err(Failure::unavailable(format!(
-                    "waiting for the database: {}",
-                    self.restore_remedy()
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the latest range last, since the pruner sets it before it removes the inherited ones.
-    fn ranges_to_check(&self) -> Vec<SeenRange> {
-        let inherited = self.0.inherited_ranges.read();
-        let mut ranges = Vec::from_iter(
-            inherited
-                .unwrap_or_else(PoisonError::into_inner)
-                .values()
-                .cloned(),
+        let mut arguments = vec![self.0.name.clone()];
+        let range = self.latest_range();
+        arguments.extend(range.arguments());
+        arguments.push(
+            range
+                .seen_at
+                .map_or(0, |at| at.elapsed().as_millis())
+                .to_string(),
         );
-        let latest = self.0.latest_range.read();
-        ranges.push(latest.unwrap_or_else(PoisonError::into_inner).clone());
-        ranges
+        if call(tx, "is_restored", arguments).await? == ["false"] {
+            return Ok(());
+        }
+        Err(Failure::unavailable(format!(
+            "waiting for the database: {}",
+            self.restore_remedy()
+        )))
     }
 
-    pub(crate) fn inherited_ranges(&self) -> RwLockWriteGuard<'_, BTreeMap<String, SeenRange>> {
+    fn latest_range(&self) -> SeenRange {
         self.0
-            .inherited_ranges
-            .write()
+            .latest_range
+            .read()
             .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     pub(crate) fn set_latest_range(&self, range: SeenRange) {

@@ -1,19 +1,18 @@
 //! What counts as a restore, without restarting a server. `failover` has the real ones.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use deadpool_postgres::Pool;
-use keyway::{Failure, StartAt, TroubleKind};
+use keyway::{Failure, TroubleKind};
 use keyway_examples::Cluster;
 use keyway_postgres::database::configure;
 use keyway_postgres::outbox;
-use keyway_receipts::deadpool_postgres_0_15::prune_forever;
 use keyway_receipts::{Executor, Receipts};
 use keyway_tests::postgres::Postgres;
 use keyway_tests::wait;
 
 use crate::TIMEOUT;
-use crate::handlers::{BALANCES, set_up, start, until_completed};
+use crate::handlers::{BALANCES, set_up, start};
 use crate::schema::{RUNTIME, Schema};
 
 /// Of each three prunes, loses one request and one response.
@@ -176,56 +175,6 @@ fn restore_is_seen_behind_a_stuck_key() {
             until_reported(true);
         },
     );
-}
-
-/// The member has written no range, so it can't know which of its partitions has the newest.
-#[test]
-fn claims_wait_after_a_quiet_start() {
-    let cluster = Cluster::in_process("payments", 2).unwrap();
-    let schema = Schema::create(Postgres::shared());
-    with_member(&cluster, &schema, ("g", &Receipts::new("n")), |_| {
-        cluster.produce(2, 2).unwrap();
-        schema.until_count("sum(floor) FROM floors", 2);
-    });
-    // Under another name, the mock broker does not wait for the first member's session to expire.
-    schema.query("SELECT transfer_receipts('n', 'renamed')");
-    let pool = schema.pool(schema.server.port());
-    let receipts = Receipts::new("n").wait_after_restore();
-    let state = (pool.clone(), receipts.clone(), "events".into());
-    let (sender, failures) = mpsc::channel();
-    let engine = Arc::new(start(&cluster, "renamed", |builder| {
-        let builder = configure(builder).start_at(StartAt::Latest);
-        builder.async_batch_handler_with((state, sender), |(state, sender), batch| async move {
-            let result = outbox::book(state, batch).await;
-            let _ = sender.send(result.as_ref().err().cloned());
-            result
-        })
-    }));
-    let pruned = Arc::clone(&engine);
-    let pruner = RUNTIME.spawn(async move { prune_forever(&receipts, &pool, &pruned).await });
-    // The second round shows that the member has the responses of the first.
-    for _ in 0..2 {
-        schema.query("DELETE FROM receipt_commits");
-        schema.until_count("sum(committed) FROM receipt_commits", 2);
-    }
-    // The records reach the restored database before the pruner does.
-    pruner.abort();
-    RUNTIME.block_on(pruner).unwrap_err();
-    let last = engine.status().partitions[1].partition.partition;
-    schema.query(&format!(
-        "UPDATE floors SET floor = 0 WHERE log LIKE '%/{last}'"
-    ));
-    cluster.produce(2, 2).unwrap();
-    let failure = failures.recv_timeout(TIMEOUT).unwrap();
-    let failure = failure.expect("no record passes the restore");
-    assert!(
-        failure
-            .reason()
-            .as_str()
-            .starts_with("waiting for the database")
-    );
-    schema.query("SELECT confirm_receipts('n')");
-    until_completed(&engine, 2);
 }
 
 #[test]
