@@ -141,7 +141,7 @@ fn calendar_time(text: &str) -> Option<Result<Timestamp, String>> {
         );
     }
     let (text, name) = match text.rsplit_once(' ') {
-        Some((rest, name)) if name.chars().all(char::is_alphabetic) => {
+        Some((rest, name)) if is_in(&UTC_NAMES, name) || is_zone_abbreviation(rest, name) => {
             (rest.trim_end(), Some(name))
         }
         _ => (text, None),
@@ -182,6 +182,15 @@ fn calendar_time(text: &str) -> Option<Result<Timestamp, String>> {
     }
     let local: DateTime = local.parse().ok()?;
     Some(Ok(local.to_zoned(TimeZone::UTC).ok()?.timestamp()))
+}
+
+/// Returns true for the `IST` of `17:30 +0530 IST`, but not for the unit of `12:00 -10 MIN`.
+fn is_zone_abbreviation(before: &str, name: &str) -> bool {
+    let last_word = before.split_whitespace().next_back().unwrap_or_default();
+    let offset = last_word.rsplit(['+', '-']).next().unwrap_or_default();
+    (2..=5).contains(&name.len())
+        && name.bytes().all(|it| it.is_ascii_uppercase())
+        && offset.len() >= 4
 }
 
 /// Parses `-2h`, `2h ago`, `1 day 2 hours ago` and `-PT2H`. Without a sign it means "ago" as well, as in `kubectl logs
@@ -314,6 +323,9 @@ mod tests {
             "-2",
             "2x ago",
             "earliest ago",
+            "2026-12-01 12:00 -10 minutes",
+            "2026-12-01 12:00 -10 MIN",
+            "2026-12-01 12:00 +12 hours",
         ] {
             assert_eq!(read(text), Err(EXPECTED.to_owned()), "{text}");
         }
