@@ -209,6 +209,7 @@ impl Source {
                 .receive(&mut self.batch, max, timeout, into, &mut self.failures);
         self.fetched.received(into.len() - before, bytes);
         unreadable::drop_after_bad_batch(&self.failures, into, before);
+        unreadable::drop_consequent_errors(&mut self.failures);
         for (tp, offset) in self.positions.admit(into, before) {
             self.report_truncation(tp, offset);
         }

@@ -1,5 +1,7 @@
 //! Records that arrive together with a batch that can't be read.
 
+use std::collections::BTreeSet;
+
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 use crate::kafka::native::{MessageFailure, NativeRecord};
@@ -32,6 +34,16 @@ pub(super) fn drop_after_bad_batch(
                 || record.topic_name() != topic
         });
     }
+}
+
+/// Keeps only the first batch error of each partition. After a wrong checksum librdkafka (2.16.0) reads on in the middle of that
+/// batch, and reports those bytes as an unknown format.
+pub(super) fn drop_consequent_errors(failures: &mut Vec<MessageFailure>) {
+    let mut unreadable = BTreeSet::new();
+    failures.retain(|failed| {
+        !BATCH_ERRORS.contains(&failed.failure.code)
+            || unreadable.insert((failed.topic.clone(), failed.partition))
+    });
 }
 
 #[cfg(test)]
@@ -69,5 +81,27 @@ mod tests {
             [(0, 9), (0, 1), (0, 2), (1, 7)],
             "the record before `from` is kept"
         );
+    }
+
+    #[test]
+    fn only_the_first_batch_error_is_kept() {
+        let (checksum, format) = (BATCH_ERRORS[1], BATCH_ERRORS[0]);
+        let out_of_range = Rd::RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET as i32;
+        let errors = [
+            (0, checksum),
+            (0, format),
+            (1, out_of_range),
+            (0, out_of_range),
+            (1, format),
+        ];
+        let mut failures = Vec::from(errors.map(|(partition, code)| MessageFailure {
+            failure: Failure::of_code(code),
+            topic: Some("t".to_owned()),
+            partition,
+            offset: 3,
+        }));
+        drop_consequent_errors(&mut failures);
+        let remaining = failures.iter().map(|it| (it.partition, it.failure.code));
+        assert!(remaining.eq([errors[0], errors[2], errors[3], errors[4]]));
     }
 }
