@@ -15,8 +15,7 @@
 //! times as long, and from [`OUTAGE_FAILURES`] on there is none. An outage that builds up slowly has successes until every key has
 //! failed, so the first failures among the last few successes count too.
 //!
-//! A new owner of blocked keys has no success to go by, or a few among many failures. It makes the same trials without evidence, at
-//! most [`BLIND_TRIALS`] times.
+//! A new owner of blocked keys has no success to go by. It makes the same trials without evidence, at most [`BLIND_TRIALS`] times.
 //!
 //! The price is a healthy record that is given up in an outage which begins like a blockage.
 
@@ -54,8 +53,9 @@ pub(super) struct Blockage {
     first_failures: [Timestamp; OUTAGE_FAILURES],
     /// The calls with a first failure, each with its [`DECAY`].
     recent_failures: f32,
-    /// When those last amounted to an outage.
+    /// When those last amounted to an outage, and true if a trial has put that in doubt since one of its records last succeeded.
     outage_at: Option<Timestamp>,
+    is_outage_refuted: bool,
     /// True if a record that has failed beside successes has failed again since the last success.
     has_bad_record: bool,
     /// The trials since the last success, and the time of the latest. A route also counts those of its tenants.
@@ -77,7 +77,7 @@ impl Blockage {
     pub(super) fn record_success(&mut self, records: usize, began: Timestamp) {
         self.accepted_at = self.accepted_at.max(began);
         // After a trial, a success shows that those failures were bad records.
-        self.outage_at.take_if(|_| self.trial_at.is_some());
+        self.is_outage_refuted |= self.trial_at.is_some();
         self.recent_failures = match self.trial_at {
             None if self.recent_failures >= 0.5 => {
                 self.recent_failures.min(MAX_EARLIER_FAILURES) * DECAY.powi(records as i32)
@@ -89,21 +89,29 @@ impl Blockage {
 
     fn record_failure(&mut self, call: &Call, kind: FailureKind, weight: f32, now: Timestamp) {
         self.has_bad_record |= self.has_failed_beside_successes(call);
-        let Some(last) = call.last_failure else {
+        if call.last_failure.is_none() {
             self.first_failures.rotate_right(1);
             self.first_failures[0] = now;
             self.recent_failures += weight;
             if self.recent_failures >= OUTAGE_FAILURES as f32 {
-                self.outage_at = Some(now);
+                (self.outage_at, self.is_outage_refuted) = (Some(now), false);
             }
-            return;
-        };
+        }
         // If an outage returns before its records were retried, it has no first failures. Theirs count in that place.
-        let is_hit_again =
-            kind != FailureKind::Repeated && Some(last.first_failed_at) <= self.outage_at;
+        let is_hit_again = kind != FailureKind::Repeated && self.is_of_outage(call);
         if is_hit_again && self.recent_failures < MAX_EARLIER_FAILURES {
             self.recent_failures += weight;
         }
+    }
+
+    /// Returns true if the record has failed since the last outage, or longer.
+    fn has_met_outage(&self, call: &Call) -> bool {
+        call.last_failure
+            .is_some_and(|last| Some(last.first_failed_at) <= self.outage_at)
+    }
+
+    fn is_of_outage(&self, call: &Call) -> bool {
+        self.has_met_outage(call) && !self.is_outage_refuted
     }
 
     fn has_failed_beside_successes(&self, call: &Call) -> bool {
@@ -157,6 +165,7 @@ impl Blockage {
     /// give up a whole backlog that had failed once before.
     fn admit_trial(&mut self, call: &Call, trials: usize, now: Timestamp) -> bool {
         let count = match call.last_failure {
+            _ if self.is_of_outage(call) => self.first_failures() + self.trials,
             Some(last) if last.has_new_successor => self.first_failures(),
             _ => self.first_failures().max(self.trials).max(trials),
         };
@@ -172,8 +181,6 @@ impl Blockage {
 #[derive(Debug, Default)]
 pub(super) struct BlindTrials {
     is_blind: bool,
-    /// By how many its first failures outnumber its successes since then. Once they have not, this stays 0.
-    excess_failures: usize,
     /// The trials since the last success. A rebalance keeps them.
     count: u32,
     next_at: Timestamp,
@@ -182,22 +189,13 @@ pub(super) struct BlindTrials {
 
 impl BlindTrials {
     #[inline]
-    pub(super) fn record_success(&mut self, records: usize) {
+    pub(super) fn record_success(&mut self) {
         (self.is_blind, self.count, self.next_at) = (false, 0, Timestamp::ZERO);
-        self.excess_failures = self.excess_failures.saturating_sub(records);
-    }
-
-    /// The last few free keys may get one success each, after which the blocked ones have their first failures, as in an outage.
-    fn record_failure(&mut self, call: &Call, without_success: Duration) {
-        if self.is_blind || self.excess_failures > 0 {
-            self.excess_failures += usize::from(call.last_failure.is_none());
-            self.is_blind |= without_success >= BLIND_INTERVAL;
-        }
     }
 
     /// Records that a limit on dead letters has opened the breaker. Those were trials enough, until the next assignment.
     pub(super) fn record_dead_letter_limit(&mut self) {
-        (self.is_blind, self.excess_failures) = (false, 0);
+        self.is_blind = false;
     }
 }
 
@@ -210,6 +208,8 @@ impl Resilience {
     pub(super) fn report_to_blockages(&mut self, calls: &Calls<'_>) {
         use ResultKind::{DeadLetter, Failed, GivenUp};
         let has_failed = |call: &&Call| matches!(call.kind, Failed | GivenUp | DeadLetter);
+        let mut successes = calls.of_kind(ResultKind::Succeeded);
+        self.blockage.is_outage_refuted &= !successes.any(|it| self.blockage.has_met_outage(it));
         // A batch may have several records of a lane, and only the first that fails blocks it.
         let lanes = calls.each.chunk_by(|one, next| one.lane == next.lane);
         // One bad record fails a whole batch.
@@ -221,8 +221,6 @@ impl Resilience {
         for call in lanes.filter_map(|calls| calls.iter().find(has_failed)) {
             let kind = call.failure_kind(self.successes());
             self.blockage.record_failure(call, kind, weight, calls.now);
-            let without_success = calls.now.since(self.blockage.accepted_at);
-            self.blind_trials.record_failure(call, without_success);
             let tenants = self.tenants.as_mut();
             if let Some(state) = tenants.and_then(|it| it.state_mut(call.tenant)) {
                 state.blockage.record_failure(call, kind, weight, calls.now);
@@ -244,8 +242,10 @@ impl Resilience {
     pub(super) fn is_blocking(&self, call: &Call, now: Timestamp) -> bool {
         let tenant = self.tenants.as_ref().and_then(|it| it.state(call.tenant));
         let (own, other) = match (tenant, call.failure_kind(self.successes())) {
-            // Under a tenant's own breaker, only its successes are evidence.
-            (Some(state), _) if state.is_tripped() => (&state.blockage, Some(&self.blockage)),
+            // Under a tenant's own breaker, only its successes are evidence. But it knows nothing of the route's outage.
+            (Some(state), _) if state.is_tripped() && !self.blockage.is_of_outage(call) => {
+                (&state.blockage, Some(&self.blockage))
+            }
             // A call that an outage has just hit may follow any number of successes.
             (_, FailureKind::Isolated) if self.is_route_open() => return false,
             (_, FailureKind::First | FailureKind::Flaky) => return false,
@@ -258,7 +258,8 @@ impl Resilience {
 
     /// Like [`Self::is_blocking`], without evidence.
     pub(super) fn may_be_blocking(&self, call: &Call) -> bool {
-        self.is_failed_retry(call) && self.has_blind_trials() && self.is_any_breaker_open(call)
+        let is_open = self.is_route_open() || self.is_tenant_tripped(call.tenant);
+        self.is_failed_retry(call) && self.has_blind_trials() && is_open
     }
 
     /// It may be an outage, so the record must be one that can be replayed.
@@ -291,7 +292,8 @@ impl Resilience {
             .tenants
             .as_mut()
             .and_then(|it| it.state_mut(call.tenant));
-        let Some(state) = tenant.filter(|state| state.is_tripped()) else {
+        let is_of_outage = self.blockage.is_of_outage(call);
+        let Some(state) = tenant.filter(|state| state.is_tripped() && !is_of_outage) else {
             return Some(self.blockage.admit_trial(call, 0, now));
         };
         let is_admitted = state.blockage.admit_trial(call, self.blockage.trials, now);

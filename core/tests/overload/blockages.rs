@@ -201,6 +201,24 @@ fn returning_outage_is_no_blockage() {
     }
 }
 
+/// The first outage is on at the start, so it may cost a blind trial, and the success after that one is no sign of bad records.
+#[test]
+fn outage_that_returns_after_the_start_gives_up_few() {
+    for (has_tenants, down, up) in [(false, 120.0, 5.0), (true, 15.0, 0.3), (true, 90.0, 0.3)] {
+        for seed in 1..=5 {
+            let mut model = stored(command(), (0..300).map(|n| (n % 100, false)), seed);
+            (model.settings.retry, model.settings.has_tenants) = (with_attempts(3), has_tenants);
+            model.latency = if has_tenants { SECOND / 10 } else { SECOND };
+            (model.faults.proxy, model.faults.is_graceful) = (Proxy::RespondsWith500, true);
+            model.faults.downtimes = downtimes((0.0, 0.0, 1), down, 1.0);
+            let second = downtimes((down + up, 0.0, 1), 600.0, 1.0);
+            model.faults.downtimes.extend(second);
+            let given_up = healthy_given_up(model.join(16, Off).run_until(900));
+            assert!(given_up <= 3, "{down} s, seed {seed}: {given_up}");
+        }
+    }
+}
+
 /// Each key has failed beside successes, so the outage looks like a blockage, and its probes use attempts.
 #[test]
 fn long_backoffs_end_with_the_outage() {
