@@ -77,7 +77,11 @@ fn unreadable_batch_blocks_only_its_partition() {
     }
     good(3);
 
-    let run = world.start(|builder| builder.handler(|_: &Record| ()));
+    let run = world.start(|builder| {
+        builder
+            .property("check.crcs", "true")
+            .handler(|_: &Record| ())
+    });
     let held = UNREADABLE_BATCHES.len();
     wait::try_until(WAIT_TIMEOUT, || {
         count::exactly(blocked_partitions(&run).len(), held).then_some(())
@@ -147,7 +151,7 @@ fn read_outside_the_group_stops_at_a_wrong_checksum() {
         (result.map_err(|error| error.to_string()), offsets)
     };
     let mut client = world.client();
-    let (result, offsets) = read(client.set("group.id", "reader"));
+    let (result, offsets) = read(client.set("group.id", "reader").set("check.crcs", "true"));
     assert!(offsets.iter().all(|offset| *offset < 3), "{offsets:?}");
     let error = result.expect_err("a wrong checksum");
     assert!(error.contains("`check.crcs=false`"), "{error}");

@@ -315,8 +315,6 @@ pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepa
     ] {
         clients::set_default(&mut client, property, &value.to_string());
     }
-    // As in Java. librdkafka would pass a byte that has changed on the broker's disk to the handler.
-    clients::set_default(&mut client, "check.crcs", "true");
     let has_ca = CA_PROPERTIES.iter().any(|name| client.get(name).is_some());
     if !has_ca
         && IS_OPENSSL_VENDORED
