@@ -61,9 +61,9 @@ pub enum ErrorKind {
 const END_OF_1970: i64 = 31_536_000_000;
 const END_OF_1999: i64 = 946_684_800_000;
 
-/// Returns true for a timestamp in 1970, unless the clock is a test's that starts there.
+/// Returns true for a timestamp in 1970 or before, unless the clock is a test's that starts there.
 fn is_implausible(timestamp: i64, wall_millis: i64) -> bool {
-    (0..END_OF_1970).contains(&timestamp) && wall_millis > END_OF_1999
+    timestamp < END_OF_1970 && wall_millis > END_OF_1999
 }
 
 /// Converts the core's time to Unix time.
@@ -79,7 +79,7 @@ impl WallClock {
         self.ahead_millis.saturating_add(millis)
     }
 
-    /// Like [`WallClock::age`], but `None` for a timestamp in 1970, which is usually one in seconds.
+    /// Like [`WallClock::age`], but `None` for a negative timestamp, or one in 1970, which is usually in seconds.
     pub(crate) fn plausible_age(self, timestamp: i64, now: Timestamp) -> Option<Duration> {
         (!is_implausible(timestamp, self.millis(now))).then(|| self.age(timestamp, now))
     }

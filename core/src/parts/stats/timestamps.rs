@@ -65,7 +65,7 @@ impl Timestamps {
             self.compact_at = 2 * self.spans.len() + SPARE_SPANS;
             self.spans.shrink_to(2 * self.compact_at);
         }
-        self.has_implausible |= super::is_implausible(millis, wall);
+        self.has_implausible |= millis > NO_TIMESTAMP && super::is_implausible(millis, wall);
         // Never mix records with and without a timestamp in one span.
         let to_none = u64::try_from(millis).unwrap_or(0);
         self.tolerance = (wall.abs_diff(millis) / AGE_TOLERANCE_DIVISOR).min(to_none);

@@ -74,7 +74,7 @@ impl Message {
     /// Returns the accessors through which the core reads a message's timestamp, error and key for the status.
     pub(crate) fn accessors(shows_keys: bool) -> PayloadAccessors<Self> {
         PayloadAccessors {
-            timestamp: Self::plausible_timestamp,
+            timestamp: Self::timestamp,
             error: |message| {
                 let FailureSummary {
                     first_at,
