@@ -151,7 +151,11 @@ impl Rebalance {
         let client = shared.client();
         let _lock = shared.lock();
         let outcome = match (protocol, revoked) {
-            (Protocol::Cooperative, Some(revoked)) if !closing => {
+            (Protocol::Cooperative, Some(mut revoked)) if !closing => {
+                // librdkafka rejects the response if it names a partition that was never accepted, and then waits for good.
+                if !client.has_partitions() {
+                    revoked.clear();
+                }
                 list_of(&revoked).map(|list| client.incremental_unassign(&list))
             }
             (Protocol::Cooperative, None) if !closing => {
