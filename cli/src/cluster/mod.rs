@@ -156,6 +156,8 @@ impl ClusterArgs {
             client.set(GROUP, name);
         }
         self.properties.set(&mut client)?;
+        // These commands read only the offsets that they are given.
+        client.remove(properties::START);
         for (property, option) in [(BROKERS, self.brokers.as_deref()), (GROUP, group)] {
             if let Some(value) = option {
                 client.set(property, value);

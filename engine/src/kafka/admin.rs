@@ -91,10 +91,7 @@ impl AdminClient {
         stable: bool,
         request_token: Option<TokenRequester>,
     ) -> Result<Result<Self, ClientError>, ConfigError> {
-        let mut config = config.clone();
-        // It reads only the offsets that it is given.
-        config.remove("auto.offset.reset");
-        let mut config = prepare(&config, Prefetch::default())?.client;
+        let mut config = prepare(config, Prefetch::default())?.client;
         check_brokers(&mut config)?;
         for property in MEMBER_PROPERTIES {
             config.remove(property);
