@@ -162,10 +162,16 @@ impl Blockage {
     /// Returns true if this probe's record may be given up now, after these `trials` of its route.
     ///
     /// Without a new record behind it, a trial can't raise the count. So it goes by the number of trials, or else an outage could
-    /// give up a whole backlog that had failed once before.
-    fn admit_trial(&mut self, call: &Call, trials: usize, now: Timestamp) -> bool {
+    /// give up a whole backlog that had failed once before. If the record `may_be_healthy`, each trial raises the count.
+    fn admit_trial(
+        &mut self,
+        call: &Call,
+        trials: usize,
+        may_be_healthy: bool,
+        now: Timestamp,
+    ) -> bool {
         let count = match call.last_failure {
-            _ if self.is_of_outage(call) => self.first_failures() + self.trials,
+            _ if may_be_healthy => self.first_failures() + self.trials,
             Some(last) if last.has_new_successor => self.first_failures(),
             _ => self.first_failures().max(self.trials).max(trials),
         };
@@ -294,9 +300,16 @@ impl Resilience {
             .and_then(|it| it.state_mut(call.tenant));
         let is_of_outage = self.blockage.is_of_outage(call);
         let Some(state) = tenant.filter(|state| state.is_tripped() && !is_of_outage) else {
-            return Some(self.blockage.admit_trial(call, 0, now));
+            // In a batch of one lane, the next record may fail with a later bad one, so a trial shows little.
+            let is_same_lane = self.config.batch.is_some_and(|batch| batch.same_lane);
+            return Some(
+                self.blockage
+                    .admit_trial(call, 0, is_of_outage && !is_same_lane, now),
+            );
         };
-        let is_admitted = state.blockage.admit_trial(call, self.blockage.trials, now);
+        let is_admitted = state
+            .blockage
+            .admit_trial(call, self.blockage.trials, false, now);
         self.blockage.trials += usize::from(is_admitted);
         Some(is_admitted)
     }
