@@ -13,6 +13,7 @@ use keyway::{
     Builder, ClientConfig, Engine, Keyway, Observer, Record, RecordId, Report, StartAt, Status,
     StopReason, TopicPartition,
 };
+use keyway_tests::retired_ports::RetireOnDrop;
 use keyway_tests::{count, wait};
 
 /// The timeout for any single wait, generous enough for a busy machine.
@@ -30,6 +31,8 @@ const SHORT_SESSION_MILLIS: &str = "3000";
 /// A test fixture: a mock broker with the topic `t` and the group `g`.
 pub(crate) struct World {
     pub(crate) broker: MockBroker,
+    /// Must follow `broker`, to be dropped after it.
+    _ports: RetireOnDrop,
     partitions: u32,
     group: &'static str,
     session_millis: &'static str,
@@ -48,6 +51,7 @@ impl World {
             .create_topic("t", partitions as i32)
             .expect("a topic");
         Self {
+            _ports: RetireOnDrop::new(&broker.bootstrap()),
             broker,
             partitions,
             group: "g",

@@ -33,6 +33,7 @@ pub mod proxy;
 pub mod random;
 pub mod raw_produce;
 pub mod released;
+pub mod retired_ports;
 pub mod schema_registry;
 pub mod telemetry;
 #[cfg(test)]
