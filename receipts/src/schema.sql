@@ -8,6 +8,7 @@ DECLARE
     installed int := 0;
     callers_path CONSTANT text := current_setting('search_path');
     own_path text;
+    needs_path boolean;
     home text;
     new_tables text;
     role_id oid;
@@ -25,9 +26,16 @@ home := coalesce(
     quote_ident(current_schema),
     callers_path
 );
-PERFORM set_config('search_path', home, true);
 
-IF installed < 3 THEN
+-- The application's own `receipts` or `floors` come before `keyway` on the path, and may be created at any time. So two functions
+-- set their own path. 0.1.7 has set it only if such a table existed, and renaming the schema outdates it.
+own_path := (
+    SELECT setting FROM pg_proc, unnest(proconfig) AS setting
+    WHERE oid = to_regprocedure('keyway_receipts(text[])') AND starts_with(setting, 'search_path=') AND installed = 3
+);
+needs_path := (home = 'keyway' AND own_path IS NULL) OR (home <> 'keyway' AND own_path = 'search_path=keyway');
+IF installed = 3 AND needs_path IS NOT TRUE THEN RETURN; END IF;
+PERFORM set_config('search_path', home, true);
 
 -- A log is one partition as one group reads it: 'NAME/TOPIC_ID/PARTITION'.
 CREATE TABLE IF NOT EXISTS receipts (log text COLLATE "C", kafka_offset bigint, PRIMARY KEY (log, kafka_offset));
@@ -61,7 +69,7 @@ END;
 new_tables := concat(CASE WHEN installed < 2 THEN 'receipt_outputs, receipt_ranges, receipt_names, receipt_commits, ' END, 'receipt_confirmations, receipt_progress');
 FOR role_id IN
     SELECT DISTINCT grantee FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
-    WHERE oid IN ('floors'::regclass, 'receipt_names'::regclass) AND privilege_type = 'UPDATE'
+    WHERE oid IN ('floors'::regclass, 'receipt_names'::regclass) AND privilege_type = 'UPDATE' AND installed < 3
 LOOP
     EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %s', new_tables, CASE role_id WHEN 0 THEN 'PUBLIC' ELSE role_id::regrole::text END);
 END LOOP;
@@ -284,6 +292,12 @@ DECLARE
     pruned text[];
     progress bigint;
 BEGIN
+    -- After the schema is renamed, this function's own path is empty. The subquery fails if it can't tell which schema that was.
+    IF current_setting('search_path') = 'keyway' AND current_schema IS NULL THEN
+        PERFORM set_config('search_path', (
+            SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'keyway_receipts' AND 'search_path=keyway' = ANY (proconfig)
+        ), true);
+    END IF;
     -- Unlike a connection's options, these pass a pooler. An assignment is cheaper than PERFORM.
     IF current_setting('idle_in_transaction_session_timeout') = '0' THEN
         setting := set_config('idle_in_transaction_session_timeout', '10s', true);
@@ -367,6 +381,12 @@ END $$ LANGUAGE plpgsql;
 -- Declares that this database has all writes below the group's committed offsets.
 CREATE OR REPLACE FUNCTION confirm_receipts(of_name text) RETURNS void AS $$
 BEGIN
+    -- As in `keyway_receipts`.
+    IF current_setting('search_path') = 'keyway' AND current_schema IS NULL THEN
+        PERFORM set_config('search_path', (
+            SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'confirm_receipts' AND 'search_path=keyway' = ANY (proconfig)
+        ), true);
+    END IF;
     UPDATE receipt_names SET history = receipts_history() WHERE name = of_name;
     IF NOT FOUND THEN RAISE 'no receipts have the name %: see the table receipt_names', quote_literal(of_name); END IF;
     INSERT INTO receipt_confirmations AS last VALUES (of_name, extract(epoch FROM clock_timestamp()) * 1e6)
@@ -385,7 +405,7 @@ CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 3' LANGUAGE
 -- Where functions are not public by default, the callers of the old ones need the new ones too.
 FOR role_id IN
     SELECT DISTINCT grantee FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
-    WHERE oid IN ('claim(text, bigint)'::regprocedure, 'prune_receipts(text, bigint, bigint)'::regprocedure)
+    WHERE oid IN ('claim(text, bigint)'::regprocedure, 'prune_receipts(text, bigint, bigint)'::regprocedure) AND installed < 3
 LOOP
     EXECUTE 'GRANT EXECUTE ON FUNCTION add_receipt_range(text, bigint, bigint), delete_receipts(text, bigint, bigint), '
         'prune_committed_receipts(text, text, text, bigint, bigint, bigint, bigint, bigint), '
@@ -393,15 +413,7 @@ LOOP
         || CASE role_id WHEN 0 THEN 'PUBLIC' ELSE role_id::regrole::text END;
 END LOOP;
 
-END IF; -- installed < 3
-
--- The application's own `receipts` or `floors` come before `keyway` on the path, and may be created at any time. So these functions
--- set their own path. 0.1.7 has set it only if such a table existed, and renaming the schema outdates it.
-own_path := (
-    SELECT setting FROM pg_proc, unnest(proconfig) AS setting
-    WHERE oid = to_regprocedure('keyway_receipts(text[])') AND starts_with(setting, 'search_path=') AND installed = 3
-);
-IF (home = 'keyway' AND own_path IS NULL) OR (home <> 'keyway' AND own_path = 'search_path=keyway') THEN
+IF needs_path THEN
     ALTER FUNCTION keyway_receipts(text[]) SET search_path FROM CURRENT;
     ALTER FUNCTION confirm_receipts(text) SET search_path FROM CURRENT;
     -- A history that names the application's table would now look like a restore.

@@ -113,7 +113,9 @@ fn applications_overloads_and_renames_work() {
         "CREATE SCHEMA keyway; SET search_path = keyway;
          CREATE FUNCTION prune_receipts(date) RETURNS void AS '' LANGUAGE sql;
          CREATE FUNCTION delete_receipts(date) RETURNS void AS '' LANGUAGE sql;
-         {SCHEMA} ALTER SCHEMA keyway RENAME TO other; SET search_path = other; {SCHEMA} SELECT keyway_receipts('{{claim,a,1}}')"
+         {SCHEMA} ALTER SCHEMA keyway RENAME TO other; SET search_path = other;
+         DO $$ BEGIN PERFORM keyway_receipts('{{register,a,g}}'); PERFORM confirm_receipts('a'); END $$;
+         SELECT keyway_receipts('{{claim,a,1}}')"
     ));
     assert_eq!(rows, ["{new}"]);
 }
