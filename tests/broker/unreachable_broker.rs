@@ -1,9 +1,11 @@
 //! A member depends on its coordinator and on the leaders of its partitions, and on no other broker.
 
-use std::time::Duration;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
-use keyway::{Causal, NotReady, Status};
+use keyway::{Causal, NotReady, Reason, Status};
 use keyway_tests::cluster::{Cluster, Config};
+use keyway_tests::proxy::simulated::SimulatedCluster;
 use keyway_tests::proxy::{FETCH, OFFSET_COMMIT, Proxy};
 use keyway_tests::world::{CLEAN, Member, MemberBuilder, WAIT_TIMEOUT, World};
 use keyway_tests::{count, wait};
@@ -107,6 +109,38 @@ fn each_broker_in_turn_is_unreachable() {
         unrelated += usize::from(run_without(&world, node));
     }
     assert!(unrelated > 0);
+}
+
+/// Each preparation has a new client. Only the first ones may wait for the cross-check with a broker that is down.
+#[test]
+#[ignore = "costs"]
+fn preparations_try_an_unresponsive_broker_last() {
+    const PARTITIONS: usize = 48;
+    const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+    let world = World::new(PARTITIONS as i32);
+    let cluster = SimulatedCluster::start(world.cluster, NODES as u8);
+    cluster.take_down(2);
+    let (sender, durations) = mpsc::channel();
+    let member = world.member("only").with(|builder| {
+        builder.prepare(move |_, preparation| {
+            let sender = sender.clone();
+            preparation.spawn(move |preparation| {
+                let start = Instant::now();
+                let range = preparation.log_range(preparation.partition());
+                sender.send(start.elapsed()).expect("the test is running");
+                range.map(drop).map_err(Reason::of)
+            });
+        })
+    });
+    let member = member
+        .property("bootstrap.servers", &cluster.address())
+        .start();
+    let waited = (0..PARTITIONS)
+        .map(|_| durations.recv_timeout(WAIT_TIMEOUT).expect("a preparation"))
+        .filter(|took| *took >= CROSS_CHECK_TIMEOUT)
+        .count();
+    assert!((1..=PARTITIONS / 3).contains(&waited), "{waited}");
+    member.end();
 }
 
 /// A broker responds to the requests of a connection in order, and the coordinator has a connection of its own.

@@ -57,6 +57,8 @@ struct State {
     clients: HashMap<usize, TcpStream>,
     usage: Usage,
     omits_cluster_id: bool,
+    /// The index of a broker that is listed, leads nothing and closes each connection.
+    down: Option<usize>,
     /// While Metadata responses list no broker, their number so far.
     empty_lists: Option<usize>,
     /// For each topic, the number of Metadata responses that have named it.
@@ -103,6 +105,11 @@ impl SimulatedCluster {
         let port = port.and_then(|port| port.parse().ok());
         self.0
             .set_target(Some(port.expect("one broker on loopback")));
+    }
+
+    /// From now on this broker closes new connections, and broker 1 leads its partitions. It stays listed.
+    pub fn take_down(&self, broker: usize) {
+        self.0.state().down = Some(broker - 1);
     }
 
     /// From now on, the cluster id in Metadata responses is null.
@@ -165,6 +172,9 @@ impl Shared {
         let Some(target) = state.target else {
             return Ok(false);
         };
+        if state.down == Some(node) {
+            return Ok(true);
+        }
         let broker = TcpStream::connect((HOST, target))?;
         let upstream = (client.try_clone()?, broker.try_clone()?);
         let id = state.usage.opened;
@@ -274,7 +284,9 @@ impl Shared {
                 // The error code, index, leader and leader epoch.
                 let leader_at = out.copy.len() + 2 + 4;
                 out.copy_bytes(2 + 4 + 4 + 4);
-                out.copy[leader_at..][..4].copy_from_slice(&broker_id(index as usize));
+                let leader = Some(index as usize % self.ports.len())
+                    .filter(|node| state.down != Some(*node));
+                out.copy[leader_at..][..4].copy_from_slice(&broker_id(leader.unwrap_or(0)));
                 for _replica_list in 0..3 {
                     let replicas = out.copy_length();
                     out.copy_bytes(4 * replicas);
