@@ -8,6 +8,7 @@ use keyway_offsets::Progress;
 use keyway_tests::cluster::{Cluster, Produced, RESTARTABLE, Record};
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind};
+use keyway_tests::proxy::Proxy;
 use keyway_tests::world::{CLEAN, Member, MemberBuilder, Protocol, WAIT_TIMEOUT, World, progress};
 use keyway_tests::{count, released, wait};
 
@@ -85,6 +86,29 @@ fn next_member_catches_up() {
     until_caught_up(&world);
     assert_eq!(member.end().records, BAD_RECORDS as u64);
     assert_eq!(world.verify(&CLEAN).repeated, 0);
+}
+
+#[test]
+fn catch_up_waits_at_a_wrong_checksum() {
+    let world = stopped_with_deferred_key();
+    world.heal();
+    let proxy = Proxy::start(world.cluster);
+    proxy.damage(Some("key-1"));
+    let member = deferring(&world, "second")
+        .property("bootstrap.servers", &proxy.address())
+        .property("check.crcs", "true")
+        .start();
+    let error = until_trouble(&member, "catch_up_fails").error;
+    assert!(
+        error
+            .as_ref()
+            .is_some_and(|it| it.contains("`check.crcs=false`")),
+        "{error:?}"
+    );
+    assert_eq!(world.seen(|seen| seen.started_by("second")), []);
+    proxy.damage(None);
+    until_caught_up(&world);
+    assert_eq!(member.end().records, BAD_RECORDS as u64);
 }
 
 #[test]

@@ -128,7 +128,6 @@ fn unreadable_batch_blocks_only_its_partition() {
     run.stop();
 }
 
-/// Deferred keys and changelogs are read in the same way as here.
 #[test]
 fn read_outside_the_group_stops_at_a_wrong_checksum() {
     // A length of 6, then no attributes, deltas, key, value or headers.

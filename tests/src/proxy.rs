@@ -111,6 +111,8 @@ struct Traffic {
     responses: HashMap<(i16, usize), usize>,
     /// How many more responses are delayed, and by how much.
     slow_responses: (usize, Duration),
+    /// A text whose last byte is changed in Fetch responses.
+    damaged: Option<String>,
     /// The bytes of all Fetch responses.
     fetched_bytes: u64,
     /// The topic that is hidden during joins, true during one, and the number of joins left.
@@ -286,6 +288,11 @@ impl Proxy {
     pub fn drop_metadata(&self) {
         self.0.drops_metadata.store(true, Ordering::Relaxed);
     }
+
+    /// Changes a byte of this text in uncompressed batches that are fetched, as a faulty disk would. `None` ends that.
+    pub fn damage(&self, text: Option<&str>) {
+        self.0.traffic().damaged = text.map(str::to_owned);
+    }
 }
 
 impl Drop for Proxy {
@@ -382,6 +389,14 @@ impl ProxyState {
         Some(topic.clone())
     }
 
+    fn damage_if_due(&self, response: &mut [u8]) {
+        if let Some(text) = &self.traffic().damaged {
+            let mut damaged = text.as_bytes().to_vec();
+            *damaged.last_mut().expect("a text") ^= 1;
+            replace_all(response, text.as_bytes(), &damaged);
+        }
+    }
+
     fn fail_ack_if_due(&self, response: &mut [u8]) {
         const REQUEST_TIMED_OUT: u8 = 7;
         let (topic, remaining) = &mut self.traffic().failed_acks;
@@ -442,6 +457,7 @@ impl ProxyState {
                 *link.traffic().responses.entry((api_key, node)).or_default() += 1;
                 if api_key == FETCH {
                     link.traffic().fetched_bytes += response.len() as u64;
+                    link.damage_if_due(response);
                 }
                 if api_key == PRODUCE {
                     link.fail_ack_if_due(response);

@@ -6,6 +6,8 @@ use std::sync::LazyLock;
 use keyway_stages::changelog::Entry;
 use keyway_stages::{Fjall, Partitioner, QueryError, Restore};
 use keyway_tests::cluster::RESTARTABLE;
+use keyway_tests::proxy::Proxy;
+use keyway_tests::telemetry;
 
 use super::*;
 use crate::reader::OpenTransaction;
@@ -216,4 +218,30 @@ fn restores_work_after_leader_change() {
     restore_behind_open_transaction(&open);
     recreate_changelog_while_stopped(&stopped);
     recreate_changelog_while_running(&running);
+}
+
+#[test]
+fn restore_waits_at_a_wrong_checksum() {
+    telemetry::keep();
+    let fixture = Fixture::new(&[COMPACT]);
+    fixture.run_word(
+        fixture.application().stage(concatenating_stage()),
+        "stored text",
+    );
+    let proxy = Proxy::start(fixture.cluster);
+    proxy.damage(Some("stored text"));
+    let mut client = fixture.cluster.client();
+    client
+        .set("bootstrap.servers", proxy.address())
+        .set("check.crcs", "true");
+    let application = fixture.application().stage(concatenating_stage());
+    let running = application.start(&client).expect("the application starts");
+    wait::until("a warning", WAIT_TIMEOUT, || {
+        assert!(!running.restores().iter().any(|it| it.is_done));
+        telemetry::logged(&[&fixture.name, "`check.crcs=false`"]).pop()
+    });
+    proxy.damage(None);
+    fixture.produce_words(&[("a", "!")]);
+    assert_eq!(fixture.wait_for_texts(&running, 2)[1], "stored text!");
+    stop(running);
 }
