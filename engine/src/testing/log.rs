@@ -122,10 +122,12 @@ pub(crate) struct Log {
     commits: BTreeMap<TopicPartition, CommitEntry>,
     /// The group's generation, which grows with each assignment.
     pub(crate) generation: i32,
-    /// How many members have been replaced while they ran, which gives the next one another id.
-    pub(crate) replaced_members: u32,
-    /// True while the group still lists the last of them.
-    pub(crate) has_replaced_member: bool,
+    /// The number in the id of the member that runs.
+    pub(crate) member: u32,
+    /// That of another member that the group lists.
+    pub(crate) other_member: Option<u32>,
+    /// How many members have joined beside another one.
+    joined_members: u32,
     /// Replaces the number of offsets that a joining topic's scan reads around each commit.
     pub(crate) scan_window: Option<i64>,
     /// Outputs of all topics, in the order in which they were sent.
@@ -150,13 +152,17 @@ impl Log {
 
     /// Returns the ids of the group's members, the engine's own first.
     pub(crate) fn member_ids(&self) -> impl Iterator<Item = String> {
-        let numbers = (0..=self.replaced_members).rev();
-        numbers
-            .take(1 + usize::from(self.has_replaced_member))
-            .map(|number| match number {
-                0 => "test".to_owned(),
-                _ => format!("test-{number}"),
-            })
+        let numbers = [self.member].into_iter().chain(self.other_member);
+        numbers.map(|number| match number {
+            0 => "test".to_owned(),
+            _ => format!("test-{number}"),
+        })
+    }
+
+    /// Gives the member that runs next a new id, and keeps the current one listed.
+    pub(crate) fn add_member(&mut self) {
+        self.joined_members += 1;
+        self.other_member = Some(std::mem::replace(&mut self.member, self.joined_members));
     }
 
     /// Returns true if the partition exists.

@@ -43,6 +43,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn run(&mut self) -> Result<(), Violation> {
+        let mut had_canary = false;
         for round in 0..DEPLOYS {
             // These two switches are meant for one start.
             (
@@ -50,6 +51,10 @@ impl Search<'_> {
                 self.program.skips_joined,
             ) = (false, false);
             let mut previous = (round > 0).then(|| self.program.clone());
+            // A canary that was rolled back is mostly followed by the deploy that it has tried.
+            if std::mem::take(&mut had_canary) && self.rng.u8(..4) > 0 {
+                self.program.toggle(QUESTIONS);
+            }
             for _ in 0..self.rng.usize(0..3) {
                 self.program.change(&mut self.rng);
             }
@@ -77,7 +82,12 @@ impl Search<'_> {
                 previous = None;
             }
             self.world.produce(&mut self.rng);
-            let end = End::random(&mut self.rng, self.program.shape);
+            had_canary = self.program.canary().is_some();
+            let end = if had_canary {
+                End::AfterCanary(self.rng.u64(..))
+            } else {
+                End::random(&mut self.rng, self.program.shape)
+            };
             self.deploy(previous, end)?;
             self.program.bug = Bug::None;
         }
@@ -119,6 +129,11 @@ impl Search<'_> {
         let life = self.world.run(&self.program, end);
         self.steps
             .push(format!("{:?}\n  {end:?}: {life}", self.program));
+        if let Some((canary, life)) = self.program.canary().zip(life.canary.as_ref()) {
+            self.count("canary");
+            self.steps.push(format!("  its canary: {life}"));
+            self.oracle.check(&canary, life, &self.world.records)?;
+        }
         self.oracle
             .check(&self.program, &life, &self.world.records)?;
         Ok(life.error)
@@ -178,7 +193,7 @@ fn lost_shard_does_not_hide_a_join() {
 /// In the first, a rolling deploy adds a topic. In the others, a topic returns with holes.
 #[test]
 fn joins_neither_invert_nor_stop_falsely() {
-    search(&[4, 55, 93], Shape::random);
+    search(&[4, 55, 93], Shape::without_canaries);
 }
 
 fn search(seeds: &[u64], shape: fn(&mut Rng) -> Shape) {

@@ -170,6 +170,17 @@ impl Program {
         }
     }
 
+    /// Returns the version that also reads the questions, if the group tries that with a canary.
+    pub(super) fn canary(&self) -> Option<Self> {
+        let is_possible =
+            !self.is_stage && self.scope.is_some() && !self.topics.contains(&QUESTIONS);
+        (self.shape.has_canaries && is_possible).then(|| Self {
+            topics: [&self.topics[..], &[QUESTIONS]].concat(),
+            skips_joined: true,
+            ..self.clone()
+        })
+    }
+
     fn causal(&self) -> Option<Causal> {
         let mut causal = match self.scope? {
             Scope::Stamps => Causal::default(),

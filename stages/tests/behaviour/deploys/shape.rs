@@ -17,6 +17,8 @@ pub(super) struct Shape {
     /// True if most bursts have only questions, which can leave with holes that no answer waits for.
     pub(super) has_open_questions: bool,
     has_many_topics: bool,
+    /// True if a canary tries the questions beside a member whose assignment does not change.
+    pub(super) has_canaries: bool,
 }
 
 impl Shape {
@@ -26,6 +28,14 @@ impl Shape {
             has_long_logs: rng.bool(),
             has_open_questions: rng.bool(),
             has_many_topics: rng.u8(..20) == 0,
+            has_canaries: rng.bool(),
+        }
+    }
+
+    pub(super) fn without_canaries(rng: &mut Rng) -> Self {
+        Self {
+            has_canaries: false,
+            ..Self::random(rng)
         }
     }
 

@@ -36,6 +36,9 @@ const LARGE_VALUE_BYTES: usize = 50_000;
 /// Several times what the largest backlog takes at the program's rate limit, also in a ledger's slow start.
 const DRAIN_SECONDS: usize = 120;
 
+/// A member compares its peers ten seconds after a rebalance, and again if another followed meanwhile.
+const PEER_CHECKS: Duration = Duration::from_secs(22);
+
 pub(super) type Partition = (&'static str, i32);
 pub(super) type RecordId = (Partition, i64);
 pub(super) type Records = BTreeMap<Partition, Vec<Sent>>;
@@ -84,6 +87,8 @@ pub(super) enum End {
         is_hot_key_stuck: bool,
     },
     Drain,
+    /// After a canary has come and gone, and a burst has followed that is drawn from this seed.
+    AfterCanary(u64),
 }
 
 impl End {
@@ -106,6 +111,8 @@ pub(super) struct Life {
     pub(super) stamp: Option<Causes>,
     pub(super) troubles: Vec<&'static str>,
     pub(super) error: Option<String>,
+    /// The canary that ran beside it.
+    pub(super) canary: Option<Box<Life>>,
 }
 
 impl fmt::Display for Life {
@@ -270,7 +277,7 @@ impl World {
     }
 
     pub(super) fn run(&mut self, program: &Program, end: End) -> Life {
-        let (journal, before) = (SharedJournal::default(), self.commits());
+        let (journal, mut before) = (SharedJournal::default(), self.commits());
         let engine = self.test.cluster().get(GROUP);
         let first_output = engine.map_or(0, |engine| engine.outputs().len());
         if let End::After {
@@ -280,14 +287,18 @@ impl World {
             journal.lock().unwrap().is_hot_key_stuck = is_hot_key_stuck;
         }
         self.start(program, &journal);
+        let mut canary = None;
         match end {
             End::After { steps, .. } => _ = self.test.cluster().advance(STEP * steps),
-            End::Drain => {
-                _ = (0..DRAIN_SECONDS).any(|_| {
-                    self.test.cluster().advance(Duration::from_secs(1));
-                    self.is_drained(program)
-                });
-            }
+            End::Drain => self.drain(program),
+            End::AfterCanary(seed) => canary = self.roll_back_canary(program, seed),
+        }
+        if let Some(canary) = &canary {
+            let own = canary
+                .after
+                .iter()
+                .filter(|(partition, _)| partition.0 == QUESTIONS);
+            before.extend(own.map(|(partition, commit)| (*partition, commit.clone())));
         }
         let engine = self.test.cluster().engine(GROUP);
         let troubles = Vec::from_iter(engine.status().troubles.iter().map(|it| it.kind.name()));
@@ -318,7 +329,47 @@ impl World {
             stamp,
             troubles,
             error,
+            canary,
         }
+    }
+
+    fn drain(&mut self, program: &Program) {
+        _ = (0..DRAIN_SECONDS).any(|_| {
+            self.test.cluster().advance(Duration::from_secs(1));
+            self.is_drained(program)
+        });
+    }
+
+    /// Runs a canary beside the running `program`, which then answers further questions.
+    fn roll_back_canary(&mut self, program: &Program, seed: u64) -> Option<Box<Life>> {
+        let cluster = self.test.cluster().advance(PEER_CHECKS);
+        let canary = program
+            .canary()
+            .filter(|_| cluster.engine(GROUP).ended().is_none())?;
+        self.drain(program);
+        let (journal, before) = (SharedJournal::default(), self.commits());
+        let mut canary = self
+            .test
+            .cluster()
+            .run_canary(canary.engine(&journal), STEP * 20)
+            .unwrap();
+        let life = Life {
+            journal: std::mem::take(&mut *journal.lock().unwrap()),
+            before,
+            after: self.commits(),
+            stamp: None,
+            troubles: Vec::from_iter(canary.status().troubles.iter().map(|it| it.kind.name())),
+            error: canary
+                .ended()
+                .unwrap()
+                .err()
+                .map(|reason| reason.to_string()),
+            canary: None,
+        };
+        self.test.cluster().advance(PEER_CHECKS);
+        self.produce(&mut Rng::with_seed(seed));
+        self.drain(program);
+        Some(Box::new(life))
     }
 
     /// In a deploy that overlaps, the previous member keeps one idle partition until the new one has its others.

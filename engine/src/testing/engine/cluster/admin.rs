@@ -1,10 +1,15 @@
 //! What can happen to topics, offsets and members in a deploy. For Keyway's own tests, and not under semver.
 
+use std::time::Duration;
+
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::descriptor::metadata_after_reset;
 
 use super::TestCluster;
+use crate::api::errors::build::BuildError;
+use crate::engine::builder::Builder;
 use crate::kafka::{TopicId, TopicPartition};
+use crate::testing::TestEngine;
 
 impl TestCluster {
     /// Returns a topic's current id.
@@ -36,9 +41,53 @@ impl TestCluster {
     #[doc(hidden)]
     pub fn overlap_members(&mut self, group: &str, overlap: bool) -> &mut Self {
         let log = &mut self.engine(group).log;
-        log.replaced_members += u32::from(overlap);
-        log.has_replaced_member = overlap;
+        if overlap {
+            log.add_member();
+        } else {
+            log.other_member = None;
+        }
         self
+    }
+
+    /// Runs a second member of the builder's group for `time`, and returns it stopped. As with an incremental assignor, it gets only the
+    /// topics that the first one does not read, whose assignment stays as it is. The first is paused meanwhile.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Builder::build`].
+    #[doc(hidden)]
+    pub fn run_canary(
+        &mut self,
+        builder: Builder,
+        time: Duration,
+    ) -> Result<TestEngine, BuildError> {
+        let settings = builder.build_without_brokers()?.settings;
+        let group = settings
+            .client
+            .client
+            .get("group.id")
+            .unwrap_or_default()
+            .to_owned();
+        let mut partitions = Vec::from_iter(self.topics.lock().partitions.keys().cloned());
+        let first = self.engine(&group);
+        partitions.retain(|name| {
+            settings.subscription.reads(&name.topic)
+                && !first.settings.subscription.reads(&name.topic)
+        });
+        let (first_member, mut log) = (first.log.member, std::mem::take(&mut first.log));
+        log.add_member();
+        let mut canary = TestEngine::with_log_and_clock(settings, log, &self.clock);
+        partitions
+            .iter()
+            .for_each(|name| canary.assign_partition(name));
+        // The caller reads the result from the engine.
+        let _ = canary.advance(time).stop(time);
+        let mut log = std::mem::take(&mut canary.log);
+        (log.member, log.other_member) = (first_member, None);
+        log.generation += 1;
+        self.engines
+            .entry(group)
+            .and_modify(|first| first.log = log);
+        Ok(canary)
     }
 
     /// Sets how many offsets a joining topic's scan reads around each commit, so that short logs can exceed that.
