@@ -9,7 +9,7 @@ use keyway_rider::{Rider, Sections};
 
 use super::letters::TestLetter;
 use super::outputs::TestOutput;
-use super::topics::Topics;
+use super::topics::{Topics, end_of};
 use crate::cluster::owned::StoredCommit;
 use crate::kafka::{RecordParts, Timestamp, TopicPartition};
 
@@ -66,6 +66,13 @@ impl TestRecord {
     /// Sets the producer's timestamp, in milliseconds since 1970. By default the record has none.
     pub fn timestamp(mut self, millis: i64) -> Self {
         self.parts.timestamp = Some(Timestamp::Created(millis));
+        self
+    }
+
+    /// Leaves this many offsets empty before the record, as compaction does. For Keyway's own tests, and not under semver.
+    #[doc(hidden)]
+    pub fn after_gap(mut self, offsets: u32) -> Self {
+        self.parts.offset = offsets.into();
         self
     }
 
@@ -180,8 +187,8 @@ impl Log {
             .lock()
             .partitions
             .get(partition)
-            .map_or(0, Vec::len);
-        Offset::new(end as i64).unwrap_or(Offset::ZERO)
+            .map_or(0, |log| end_of(log));
+        Offset::new(end).unwrap_or(Offset::ZERO)
     }
 
     /// Returns the offset of the first record with a timestamp of at least `millis`, or the log end offset if there is
@@ -191,7 +198,7 @@ impl Log {
         let written = self.records.lock();
         let log = written.partitions.get(partition);
         let first = log.and_then(|log| log.iter().find(late));
-        let end = log.map_or(0, Vec::len) as i64;
+        let end = log.map_or(0, |log| end_of(log));
         Offset::new(first.map_or(end, |parts| parts.offset)).unwrap_or(Offset::ZERO)
     }
 

@@ -288,8 +288,8 @@ impl Cluster for MemoryCluster {
                 let Some(record) = self.log.records.read(name, reader.position.get()) else {
                     break;
                 };
+                reader.position = Offset::new(record.offset() + 1).unwrap_or(end);
                 into.push(record);
-                reader.position = reader.position.next();
                 self.made_progress = true;
             }
             if reader.position == end && reader.reported_eof != Some(end) {

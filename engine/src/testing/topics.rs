@@ -102,7 +102,7 @@ impl Topics {
             .unwrap_or(0)
     }
 
-    /// Appends a record, and returns its partition with the new end.
+    /// Appends a record after a gap of `parts.offset` offsets, and returns its partition with the new end.
     pub(super) fn append(&self, parts: RecordParts) -> (TopicPartition, i64) {
         let mut written = self.lock();
         let name = TopicPartition::new(Arc::clone(&parts.topic), parts.partition);
@@ -110,7 +110,7 @@ impl Topics {
         // All records of a partition share one `Arc` for the topic name, since the member compares names by address.
         let name = entry.key().clone();
         let log = entry.or_default();
-        let offset = log.len() as i64;
+        let offset = end_of(log) + parts.offset;
         log.push(RecordParts {
             topic: Arc::clone(&name.topic),
             offset,
@@ -137,12 +137,18 @@ impl Topics {
         })
     }
 
-    /// Returns the record at an offset, as a fetch does.
+    /// Returns the first record from an offset on, as a fetch does.
     pub(crate) fn read(&self, partition: &TopicPartition, offset: i64) -> Option<NativeRecord> {
-        let index = usize::try_from(offset).ok()?;
-        let parts = self.lock().partitions.get(partition)?.get(index)?.clone();
-        Some(NativeRecord::synthetic(parts))
+        let logs = self.lock();
+        let log = logs.partitions.get(partition).filter(|_| offset >= 0)?;
+        let parts = log.get(log.partition_point(|parts| parts.offset < offset))?;
+        Some(NativeRecord::synthetic(parts.clone()))
     }
+}
+
+/// Returns the log end offset of a partition with these records.
+pub(super) fn end_of(log: &[RecordParts]) -> i64 {
+    log.last().map_or(0, |last| last.offset + 1)
 }
 
 impl Preparers for Topics {
@@ -175,7 +181,7 @@ impl UpstreamQueries for Topics {
         partitions: &[TopicPartition],
     ) -> Result<Vec<i64>, ClientError> {
         let logs = self.lock();
-        let end = |name| logs.partitions.get(name).map_or(0, Vec::len) as i64;
+        let end = |name| logs.partitions.get(name).map_or(0, |log| end_of(log));
         Ok(partitions.iter().map(end).collect())
     }
 
@@ -196,7 +202,7 @@ impl UpstreamQueries for Topics {
 impl LogReader for Topics {
     fn range(&self, partition: &TopicPartition) -> Result<Range<i64>, GroupError> {
         match self.lock().partitions.get(partition) {
-            Some(log) => Ok(0..log.len() as i64),
+            Some(log) => Ok(0..end_of(log)),
             None => Err(fatal_read_error(ClientError::missing_topic(
                 &partition.topic,
             ))),
@@ -209,7 +215,9 @@ impl LogReader for Topics {
         offsets: Range<i64>,
         visit: Visit<'_>,
     ) -> Result<(), GroupError> {
-        let mut records = offsets.map_while(|offset| self.read(partition, offset));
+        let next = |last: &NativeRecord| self.read(partition, last.offset() + 1);
+        let mut records = std::iter::successors(self.read(partition, offsets.start), next)
+            .take_while(|record| record.offset() < offsets.end);
         let _ = records
             .try_for_each(|native| visit(Visited::Record(&Record::standalone(native.into()))));
         Ok(())
