@@ -158,6 +158,26 @@ fn outage_uses_no_attempt() {
 }
 
 #[test]
+fn overload_acts_as_an_outage() {
+    for (delay, seconds) in [(None, 1), (Some(SECOND / 10), 1), (Some(30 * SECOND), 30)] {
+        let mut pipeline = Pipeline::start(one_attempt_builder(), "ab");
+        for _ in 0..50 {
+            let rows = pipeline.gather();
+            assert_eq!(rows.len(), 2, "{delay:?}");
+            for (_, ack) in rows {
+                ack.finish(Outcome::Overloaded(delay, "429".into()));
+            }
+            pipeline.engine.advance(seconds * SECOND * 3 / 4);
+            assert!(pipeline.gather().is_empty(), "{delay:?}");
+            pipeline.engine.advance(seconds * SECOND / 2);
+        }
+        let status = pipeline.engine.status();
+        assert_eq!((status.routes[0].limit, status.failed), (1.0, 0));
+        assert_eq!(pipeline.finish(), [(0, 1), (1, 1)]);
+    }
+}
+
+#[test]
 fn queued_records_do_not_pass_a_nack() {
     let mut pipeline = Pipeline::start(base_builder(), "aaa");
     drop(pipeline.next());
