@@ -14,15 +14,17 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use futures_core::Stream;
 use tokio::sync::{Notify, oneshot};
 
-pub(crate) use self::ticket::{LaneChannel, StreamAck, Ticket};
+pub(crate) use self::ticket::{LaneChannel, StreamEvent, Ticket, TicketId};
 use crate::api::outcome::Outcome;
 use crate::api::record::Record;
+use crate::base::replies::Replies;
 use crate::base::runtime;
 
 /// The records of a route, each with its [`Ack`]; from [`Builder::stream`](crate::Builder::stream) or
@@ -68,8 +70,9 @@ impl RecordStream {
     /// the engine drains, or an ordered stream has records that wait for them. If you gather records, flush them then. Otherwise the rebalance waits for
     /// [`revoke_wait`](crate::Builder::revoke_wait), and the partition's next owner gets them again.
     ///
-    /// After it has completed, it does so again only once further records were yielded. The future is cancel safe, and does not
-    /// borrow the stream.
+    /// After it has completed, it does so again only once further records were yielded. An ordered stream also waits up to 5 s for
+    /// the `Ack` of the newest record that was then unacknowledged, so a flush may run in the background. Revokes and drains don't
+    /// wait for that. The future is cancel safe, and does not borrow the stream.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -114,6 +117,9 @@ impl Stream for RecordStream {
             ack.is_yielded.then_some((record, ack))
         });
         state.has_unflushed |= next.is_some();
+        if let Some(Reply::Member(ticket)) = next.as_ref().and_then(|(_, ack)| ack.reply.as_ref()) {
+            state.last_yielded = ticket.id;
+        }
         let is_ready = next.is_some() || state.has_ended;
         if !is_ready {
             state.reader = Some(context.waker().clone());
@@ -224,6 +230,8 @@ struct Queue {
     state: Mutex<State>,
     /// Notified when a flush becomes due.
     flush: Notify,
+    /// The number of an ordered stream's tickets.
+    tickets: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -236,6 +244,9 @@ struct State {
     dropped_by: Option<DroppedBy>,
     /// The number of members that wait for acknowledgements, to revoke partitions or to drain.
     flush_requests: usize,
+    /// The members of an ordered stream that wait for acknowledgements to go on. One signal ends these requests.
+    blocked_members: Vec<Arc<Replies<StreamEvent>>>,
+    last_yielded: TicketId,
     /// True if a record was yielded since the last signal to flush.
     has_unflushed: bool,
 }
@@ -243,11 +254,19 @@ struct State {
 impl State {
     /// The signal follows the queued records, so that one flush covers them too.
     fn is_flush_due(&self) -> bool {
-        self.flush_requests > 0 && self.has_unflushed && self.queued.is_empty()
+        let is_requested = self.flush_requests > 0 || !self.blocked_members.is_empty();
+        is_requested && self.has_unflushed && self.queued.is_empty()
     }
 
     fn take_flush(&mut self) -> bool {
-        self.is_flush_due() && std::mem::take(&mut self.has_unflushed)
+        if !self.is_flush_due() {
+            return false;
+        }
+        self.has_unflushed = false;
+        for member in self.blocked_members.drain(..) {
+            member.send(StreamEvent::Flush(self.last_yielded));
+        }
+        true
     }
 }
 
@@ -312,6 +331,26 @@ impl StreamSender {
                 }
             })
         }
+    }
+
+    /// Returns the id for a record of an ordered stream that its member keeps at `index`.
+    pub(crate) fn next_ticket(&self, index: usize) -> TicketId {
+        let sequence = self.0.tickets.fetch_add(1, Ordering::Relaxed) + 1;
+        TicketId { sequence, index }
+    }
+
+    /// Requests one flush of an ordered stream. The member gets [`StreamEvent::Flush`] when the application has the signal.
+    pub(crate) fn request_one_flush(&self, member: &Arc<Replies<StreamEvent>>) {
+        let mut state = self.0.lock();
+        state.blocked_members.push(Arc::clone(member));
+        self.0.unlock_and_signal(state);
+    }
+
+    /// Withdraws that request. Returns false if it is too late.
+    pub(crate) fn withdraw_request(&self, member: &Arc<Replies<StreamEvent>>) -> bool {
+        let members = &mut self.0.lock().blocked_members;
+        let found = members.iter().position(|other| Arc::ptr_eq(other, member));
+        found.map(|index| members.swap_remove(index)).is_some()
     }
 
     /// Enqueues records of an ordered stream.

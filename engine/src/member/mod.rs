@@ -157,9 +157,9 @@ impl<C: Cluster> Member<C> {
                     self.stop_on_error(result, now);
                 }
                 Inbound::Send(request) => self.writes.queue_standalone(request),
-                Inbound::Ack(ack) => {
+                Inbound::Stream(event) => {
                     if let Some(stream) = &mut self.ordered_stream {
-                        stream.on_ack(&mut self.core, &self.cx, ack, now);
+                        stream.on_event(&mut self.core, &self.cx, event, now);
                     }
                 }
                 Inbound::Pause(target) => self.set_paused(&target, true, now),
@@ -301,13 +301,11 @@ impl<C: Cluster> Member<C> {
         } else if self.partitions.is_rebalancing() {
             self.records.withdraw_cancelled_from_streams();
         }
-        let awaits_acks = self.partitions.is_revoking()
-            || self.shutdown.is_in_progress()
-            || self
-                .ordered_stream
-                .as_ref()
-                .is_some_and(|stream| stream.needs_acks(&self.core, &self.cx));
-        self.records.request_flush_of_streams(awaits_acks);
+        let is_leaving = self.partitions.is_revoking() || self.shutdown.is_in_progress();
+        self.records.request_flush_of_streams(is_leaving);
+        if let Some(stream) = &mut self.ordered_stream {
+            stream.request_flush_if_blocked(&self.core, &self.cx, now);
+        }
     }
 
     /// A member that is shutting down leaves unread records to the partition's next owner.

@@ -8,6 +8,8 @@
 //! is attached to its record, which is reported as not sent. The worker then returns that outcome for the rerun, so it has the
 //! same effect as a handler's.
 
+mod flush_request;
+
 use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
@@ -16,11 +18,12 @@ use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
 use keyway_offsets::Offset;
 use slab::Slab;
 
+use self::flush_request::FlushRequest;
 use super::context::Context;
 use super::gate::EngineCore;
 use crate::api::outcome::Outcome;
 use crate::api::record::{Message, Record, SharedRecord};
-use crate::api::stream::{LaneChannel, StreamAck, StreamSender, Ticket};
+use crate::api::stream::{LaneChannel, StreamEvent, StreamSender, Ticket, TicketId};
 use crate::base::replies::Replies;
 use crate::cluster::kafka::writer::notify_observer;
 use crate::config::resolved::Settings;
@@ -31,9 +34,9 @@ const REWOUND: &str = "the ordered stream rewinds the record's key";
 
 pub(super) struct OrderedStream {
     sender: Arc<StreamSender>,
-    replies: Replies<StreamAck>,
+    replies: Replies<StreamEvent>,
     /// By ticket.
-    unacked: Slab<Sending<Message>>,
+    unacked: Slab<Unacked>,
     /// The core reuses its lane indexes, which bounds this.
     lanes: HashMap<LaneIndex, Lane>,
     /// The number of lanes that [need their acknowledgements](Lane::is_blocked).
@@ -44,6 +47,13 @@ pub(super) struct OrderedStream {
     paused: HashMap<PartitionSlot, Option<Epoch>>,
     /// True if a rate limit or a delay can fill the buffers, which no flush would relieve.
     is_throttled: bool,
+    flush_request: FlushRequest,
+}
+
+/// A record that is in the stream or with the application.
+struct Unacked {
+    sending: Sending<Message>,
+    sequence: u64,
 }
 
 struct Lane {
@@ -56,7 +66,7 @@ struct Lane {
 }
 
 impl OrderedStream {
-    pub(super) fn of(settings: &Settings, replies: Replies<StreamAck>) -> Option<Self> {
+    pub(super) fn of(settings: &Settings, replies: Replies<StreamEvent>) -> Option<Self> {
         let route = settings
             .routes
             .iter()
@@ -67,8 +77,10 @@ impl OrderedStream {
             route.rates.topic,
             route.rates.key,
         ];
+        let sender = route.needs.stream.clone()?;
         Some(Self {
-            sender: route.needs.stream.clone()?,
+            flush_request: FlushRequest::new(Arc::clone(&sender), replies.clone()),
+            sender,
             replies,
             unacked: Slab::new(),
             lanes: HashMap::default(),
@@ -112,8 +124,11 @@ impl OrderedStream {
         let shared = sending.payload.into_shared();
         sending.payload = Message::Shared(Arc::clone(&shared));
         let record = Record::new(Message::Shared(shared), &at, fence, Arc::clone(&cx.shared));
+        let id = self.sender.next_ticket(self.unacked.vacant_key());
+        let sequence = id.sequence;
+        self.unacked.insert(Unacked { sending, sequence });
         let ticket = Ticket {
-            id: self.unacked.insert(sending),
+            id,
             channel: Arc::clone(&lane.channel),
         };
         self.outgoing.push((record, ticket));
@@ -126,18 +141,33 @@ impl OrderedStream {
     }
 
     /// Call it while the core has no pending send. Successes wait for [`OrderedStream::apply_acks`].
-    pub(super) fn on_ack(
+    pub(super) fn on_event(
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
-        ack: StreamAck,
+        event: StreamEvent,
         now: Timestamp,
     ) {
-        let Some(mut sending) = self.unacked.try_remove(ack.id) else {
+        match event {
+            StreamEvent::Ack(id, outcome) => self.on_ack(core, cx, id, outcome, now),
+            StreamEvent::Flush(last) => self.flush_request.on_flush(last, &self.unacked, now),
+        }
+    }
+
+    fn on_ack(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        id: TicketId,
+        outcome: Outcome,
+        now: Timestamp,
+    ) {
+        let Some(Unacked { mut sending, .. }) = self.unacked.try_remove(id.index) else {
             return;
         };
-        let is_skipped = matches!(ack.outcome, Outcome::Skip);
-        match ack.outcome {
+        self.flush_request.on_ack(id.sequence);
+        let is_skipped = matches!(outcome, Outcome::Skip);
+        match outcome {
             Outcome::Done | Outcome::Skip => {}
             Outcome::DoneWith(update) => sending.update = Some(update),
             nack => return self.on_nack(core, cx, sending, nack, now),
@@ -219,8 +249,13 @@ impl OrderedStream {
         }
     }
 
+    pub(super) fn request_flush_if_blocked(&mut self, core: &EngineCore, cx: &Context, now: Timestamp) {
+        let is_needed = self.needs_acks(core, cx);
+        self.flush_request.update(is_needed, now);
+    }
+
     /// Returns true if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
-    pub(super) fn needs_acks(&self, core: &EngineCore, cx: &Context) -> bool {
+    fn needs_acks(&self, core: &EngineCore, cx: &Context) -> bool {
         let (buffered, running) = core.load();
         if running > 0 {
             return false;

@@ -67,7 +67,7 @@ impl<C: Cluster> Member<C> {
             cluster,
             cx,
             records,
-            ordered_stream: OrderedStream::of(settings, inbox.sender().replies(Inbound::Ack)),
+            ordered_stream: OrderedStream::of(settings, inbox.sender().replies(Inbound::Stream)),
             inbox,
             partitions,
             writes: Writes::new(settings),

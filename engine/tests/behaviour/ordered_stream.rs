@@ -12,7 +12,7 @@ use keyway::{
 };
 
 use super::status_helpers::{assert_conflict, json_of};
-use super::streams::{one_attempt_builder, poll};
+use super::streams::{Flusher, one_attempt_builder, poll};
 use super::world::{SECOND, base_builder, committed_offset, engine};
 
 struct Pipeline {
@@ -239,6 +239,52 @@ fn only_full_buffers_request_a_flush() {
         let gathered = pipeline.gather();
         assert!((1..=100).contains(&gathered.len()), "{}", gathered.len());
         assert_eq!(pipeline.wants_flush(), wants_flush, "{records} records");
+    }
+}
+
+#[test]
+fn next_request_waits_for_the_last_flush() {
+    type Rows = Vec<(Record, Ack)>;
+    let endings: [fn(&mut Pipeline, &mut Rows); 2] = [
+        |_, uploading| uploading.pop().expect("a row").1.done(),
+        |pipeline, _| _ = pipeline.engine.advance(SECOND),
+    ];
+    for (number, end) in endings.into_iter().enumerate() {
+        let builder = base_builder().partition_buffer(100);
+        let mut pipeline = Pipeline::start(builder, &"ab".repeat(500));
+        let mut uploading = pipeline.gather();
+        assert!(pipeline.wants_flush());
+        pipeline.engine.feed("t", 1, "c", "").advance(SECOND * 9 / 2);
+        let _live = pipeline.gather();
+        assert!(!pipeline.wants_flush());
+        end(&mut pipeline, &mut uploading);
+        let _more = pipeline.gather();
+        assert!(pipeline.wants_flush(), "ending {number}");
+    }
+}
+
+#[test]
+fn revoke_does_not_wait_for_the_last_flush() {
+    let mut pipeline = Pipeline::start(base_builder().partition_buffer(100), &"ab".repeat(500));
+    let _uploading = pipeline.gather();
+    assert!(pipeline.wants_flush());
+    pipeline.engine.feed("t", 1, "c", "");
+    let (_, ack) = pipeline.gather().pop().expect("a row");
+    Flusher::at_request(&pipeline.records, vec![ack]);
+    assert_eq!(pipeline.engine.revoke("t", 1).now(), Duration::ZERO);
+    assert_eq!(committed_offset(&pipeline.engine, 1), Some(1));
+}
+
+#[test]
+fn request_does_not_wait_for_an_older_flush() {
+    let mut pipeline = Pipeline::start(base_builder().partition_buffer(100), &"a".repeat(1_000));
+    let _lost = pipeline.gather();
+    assert!(pipeline.wants_flush());
+    pipeline.engine.advance(5 * SECOND);
+    for _ in 0..2 {
+        pipeline.engine.feed("t", 1, "b", "");
+        pipeline.gather().into_iter().for_each(|(_, ack)| ack.done());
+        assert!(pipeline.wants_flush());
     }
 }
 

@@ -6,23 +6,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::api::outcome::Outcome;
 use crate::base::replies::Replies;
 
-/// The response to one record of an ordered stream.
+/// What the application has done. The member receives these in the order in which they happened.
 #[derive(Debug)]
-pub(crate) struct StreamAck {
-    pub(crate) id: usize,
-    pub(crate) outcome: Outcome,
+pub(crate) enum StreamEvent {
+    /// It has responded to a record.
+    Ack(TicketId, Outcome),
+    /// It has received the signal to flush, and the records up to this one.
+    Flush(TicketId),
+}
+
+/// Identifies one delivery of a record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TicketId {
+    /// Counts the stream's deliveries, from 1.
+    pub(crate) sequence: u64,
+    /// Where the member keeps the record. It reuses that place.
+    pub(crate) index: usize,
 }
 
 /// What the records of a lane share, from one rewind to the next.
 #[derive(Debug)]
 pub(crate) struct LaneChannel {
-    replies: Replies<StreamAck>,
+    replies: Replies<StreamEvent>,
     /// Set by the first record that has to run again, so that no queued one passes it before the member knows.
     is_closed: AtomicBool,
 }
 
 impl LaneChannel {
-    pub(crate) fn new(replies: Replies<StreamAck>) -> Arc<Self> {
+    pub(crate) fn new(replies: Replies<StreamEvent>) -> Arc<Self> {
         Arc::new(Self {
             replies,
             is_closed: AtomicBool::new(false),
@@ -32,7 +43,7 @@ impl LaneChannel {
 
 /// Identifies a record whose response the member awaits.
 pub(crate) struct Ticket {
-    pub(crate) id: usize,
+    pub(crate) id: TicketId,
     pub(crate) channel: Arc<LaneChannel>,
 }
 
@@ -58,9 +69,6 @@ impl Ticket {
         ) {
             self.channel.is_closed.store(true, Ordering::Relaxed);
         }
-        self.channel.replies.send(StreamAck {
-            id: self.id,
-            outcome,
-        });
+        self.channel.replies.send(StreamEvent::Ack(self.id, outcome));
     }
 }
