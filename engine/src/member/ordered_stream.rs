@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
 use keyway_core::internal::Acknowledged;
-use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
+use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, TaskRef, Timestamp};
 use keyway_offsets::Offset;
 use slab::Slab;
 
@@ -47,6 +47,11 @@ pub(super) struct OrderedStream {
     paused: HashMap<PartitionSlot, Option<Epoch>>,
     /// True if a rate limit or a delay can fill the buffers, which no flush would relieve.
     is_throttled: bool,
+    /// True if records can wait for timers of their own, so that the oldest one of a blocked partition is out alone.
+    has_timed_lanes: bool,
+    /// For a partition that its hole map has blocked, the oldest record, and its sequence number if a flush can complete it. An
+    /// entry saves a search, and is removed when that record is sent or rejected.
+    oldest: HashMap<PartitionSlot, (Offset, Option<u64>)>,
     flush_request: FlushRequest,
 }
 
@@ -89,6 +94,8 @@ impl OrderedStream {
             acknowledged: Vec::new(),
             paused: HashMap::default(),
             is_throttled: rates.iter().any(Option::is_some) || !route.overload.delay.is_zero(),
+            has_timed_lanes: route.rates.key.is_some() || !route.overload.delay.is_zero(),
+            oldest: HashMap::default(),
         })
     }
 
@@ -104,6 +111,7 @@ impl OrderedStream {
         let (Some(fence), false) = (cx.shared.admit(at.slot, at.epoch), sending.held_back) else {
             return rerun(core, cx, sending, now);
         };
+        self.forget_if_oldest(&at);
         let new_lane = || Lane {
             channel: LaneChannel::new(self.replies.clone()),
             unacked: 0,
@@ -204,6 +212,7 @@ impl OrderedStream {
     ) {
         let (at, record) = (sending.at, sending.payload.into_shared());
         sending.payload = Message::Shared(Arc::clone(&record));
+        self.forget_if_oldest(&at);
         let is_first = self.record_response(at.lane, |lane| lane.record_nack(at.offset, &record))
             == Some(true);
         match nack {
@@ -255,12 +264,16 @@ impl OrderedStream {
     }
 
     /// Returns true if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
-    fn needs_acks(&self, core: &EngineCore, cx: &Context) -> bool {
+    fn needs_acks(&mut self, core: &EngineCore, cx: &Context) -> bool {
         let (buffered, running) = core.load();
         if running > 0 {
             return false;
         }
         if self.blocked_lanes > 0 && buffered > self.unacked.len() {
+            return true;
+        }
+        let mut blocking = core.records_blocking_maps();
+        if !self.has_timed_lanes && blocking.any(|(slot, offset)| self.awaits_flush(slot, offset)) {
             return true;
         }
         if self.is_throttled && 2 * self.unacked.len() < buffered {
@@ -272,13 +285,40 @@ impl OrderedStream {
                 cx.slots.epoch(slot) == epoch && core.has_writes_in_flight(slot)
             })
     }
+
+    /// Returns true if a partition's oldest record is out, is no retry, and has not been in a requested flush.
+    fn awaits_flush(&mut self, slot: PartitionSlot, offset: Offset) -> bool {
+        let sequence = match self.oldest.get(&slot) {
+            Some(&(known, sequence)) if known == offset => sequence,
+            _ => {
+                let mut records = self.unacked.iter().map(|(_, record)| (record.sending.at, record.sequence));
+                let found = records.find(|(at, _)| (at.slot, at.offset) == (slot, offset));
+                let found = found.filter(|(at, _)| self.lanes.get(&at.lane).is_some_and(Lane::has_recovered));
+                let sequence = found.map(|(_, sequence)| sequence);
+                self.oldest.insert(slot, (offset, sequence));
+                sequence
+            }
+        };
+        sequence.is_some_and(|sequence| !self.flush_request.has_covered(sequence))
+    }
+
+    fn forget_if_oldest(&mut self, at: &TaskRef) {
+        if self.oldest.get(&at.slot).is_some_and(|(offset, _)| *offset == at.offset) {
+            self.oldest.remove(&at.slot);
+        }
+    }
 }
 
 impl Lane {
-    /// Returns true if the lane has recovered from a failure, and fills its window. A retry waits for the application's timer,
-    /// or keys that keep failing would cut everyone's batches short.
+    /// Returns false while the lane's record is a retry. That waits for the application's timer, or keys that keep failing would
+    /// cut everyone's batches short.
+    fn has_recovered(&self) -> bool {
+        self.window > 1
+    }
+
+    /// Returns true if the lane has recovered from a failure, and fills its window.
     fn is_blocked(&self) -> bool {
-        self.window > 1 && self.unacked >= self.window
+        self.has_recovered() && self.unacked >= self.window
     }
 
     /// Returns true if this is now the lane's first record that has to run again.
