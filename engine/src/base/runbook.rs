@@ -40,6 +40,8 @@ anchors! {
     DEPENDENCY_UNAVAILABLE = "dependency-unavailable";
     /// A handler does not return.
     A_CALL_HANGS = "a-call-hangs";
+    /// A record of an ordered stream is not acknowledged.
+    ACK_OVERDUE = "ack-overdue";
     /// A record stays incomplete after its last attempt.
     ON_HOLD = "on-hold";
     /// A record was skipped after its last attempt.

@@ -414,12 +414,15 @@ impl<C: Cluster> Member<C> {
         self.writes.prune_output_errors(&self.core, &self.cx, now);
         self.records.report_order_problems(&mut self.cx, now);
         let causal = self.partitions.causal_status(&self.core, &self.cx, now);
+        let stream = self.ordered_stream.as_mut();
+        let overdue_acks = stream.map_or_else(Vec::new, |stream| stream.troubles(&self.cx, now));
         let view = MemberView {
             core: &self.core,
             cluster: &self.cluster,
             partitions: &self.partitions,
             records: &self.records,
             writes: &self.writes,
+            overdue_acks: &overdue_acks,
             is_stopping: self.shutdown.is_in_progress(),
         };
         self.health

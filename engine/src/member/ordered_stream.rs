@@ -9,6 +9,7 @@
 //! same effect as a handler's.
 
 mod flush_request;
+mod overdue;
 
 use std::sync::{Arc, Weak};
 
@@ -19,6 +20,7 @@ use keyway_offsets::Offset;
 use slab::Slab;
 
 use self::flush_request::FlushRequest;
+use self::overdue::OverdueAcks;
 use super::context::Context;
 use super::gate::EngineCore;
 use crate::api::outcome::Outcome;
@@ -27,6 +29,7 @@ use crate::api::stream::{LaneChannel, StreamEvent, StreamSender, Ticket, TicketI
 use crate::base::replies::Replies;
 use crate::cluster::kafka::writer::notify_observer;
 use crate::config::resolved::Settings;
+use crate::status::snapshot::Trouble;
 use crate::workers::report_outcome;
 
 /// What an observer is told of a record that comes again without having failed.
@@ -53,12 +56,14 @@ pub(super) struct OrderedStream {
     /// entry saves a search, and is removed when that record is sent or rejected.
     oldest: HashMap<PartitionSlot, (Offset, Option<u64>)>,
     flush_request: FlushRequest,
+    overdue: OverdueAcks,
 }
 
 /// A record that is in the stream or with the application.
 struct Unacked {
     sending: Sending<Message>,
     sequence: u64,
+    sent_at: Timestamp,
 }
 
 struct Lane {
@@ -85,6 +90,7 @@ impl OrderedStream {
         let sender = route.needs.stream.clone()?;
         Some(Self {
             flush_request: FlushRequest::new(Arc::clone(&sender), replies.clone()),
+            overdue: OverdueAcks::new(route.stuck_after),
             sender,
             replies,
             unacked: Slab::new(),
@@ -134,7 +140,7 @@ impl OrderedStream {
         let record = Record::new(Message::Shared(shared), &at, fence, Arc::clone(&cx.shared));
         let id = self.sender.next_ticket(self.unacked.vacant_key());
         let sequence = id.sequence;
-        self.unacked.insert(Unacked { sending, sequence });
+        self.unacked.insert(Unacked { sending, sequence, sent_at: now });
         let ticket = Ticket {
             id,
             channel: Arc::clone(&lane.channel),
@@ -256,6 +262,10 @@ impl OrderedStream {
         } else {
             self.paused.remove(&slot);
         }
+    }
+
+    pub(super) fn troubles(&mut self, cx: &Context, now: Timestamp) -> Vec<Trouble> {
+        self.overdue.troubles(&self.unacked, cx, now)
     }
 
     pub(super) fn request_flush_if_blocked(&mut self, core: &EngineCore, cx: &Context, now: Timestamp) {

@@ -308,6 +308,10 @@ fn worst_trouble(seen: &Observation<'_>) -> Option<Verdict> {
             wording::cause(worst),
             count(worst.behind.unwrap_or(0), "record")
         ),
+        TroubleKind::AckOverdue => format!(
+            "{} Find the flush that holds its `Ack`, and give it a timeout. A restart delivers the record again.",
+            wording::cause(worst)
+        ),
         _ => wording::cause(worst),
     };
     let others = seen

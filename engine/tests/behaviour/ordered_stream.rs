@@ -440,4 +440,41 @@ fn gathering_is_healthy_until_the_flush_is_overdue() {
         "{early} {late}"
     );
     assert!(late.to_string().contains("flush_requested"), "{late}");
+    let overdue = verdict_after(150);
+    assert!(overdue["level"] == "bad" && overdue["cause"] == "ack_overdue", "{overdue}");
+}
+
+#[test]
+fn lost_ack_is_named() {
+    let mut pipeline = Pipeline::start(base_builder().stuck_after(10 * SECOND), "abc");
+    let mut rows = pipeline.gather();
+    let (_, lost) = rows.remove(1);
+    rows.into_iter().for_each(|(_, ack)| ack.done());
+    let mut status_after = |seconds| {
+        for _ in 0..seconds {
+            pipeline.engine.feed("t", 0, "a", "");
+            pipeline.flush_with(1, |_| Outcome::Done);
+        }
+        json_of(&mut pipeline.engine, "/status")
+    };
+    assert_eq!(status_after(19)["verdict"]["level"], "good");
+    let status = status_after(2);
+    let (verdict, trouble) = (&status["verdict"], &status["troubles"][0]);
+    assert!(verdict["level"] == "warn" && verdict["cause"] == "ack_overdue", "{verdict}");
+    assert!(trouble["offset"] == 1 && trouble["key"].is_null(), "{trouble}");
+    lost.done();
+    assert_eq!(status_after(1)["verdict"]["level"], "good");
+    assert_eq!(pipeline.engine.status().stuck, 0);
+}
+
+#[test]
+fn timer_of_five_minutes_raises_nothing() {
+    let mut pipeline = Pipeline::start(base_builder(), "a");
+    let mut uploading = Vec::new();
+    for minute in 1..=16 {
+        pipeline.engine.feed("t", 0, "a", "").advance(60 * SECOND);
+        assert_eq!(pipeline.engine.status().troubles, []);
+        let next = if minute % 5 == 0 { pipeline.gather() } else { Vec::new() };
+        std::mem::replace(&mut uploading, next).into_iter().for_each(|(_, ack)| ack.done());
+    }
 }

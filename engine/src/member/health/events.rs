@@ -60,7 +60,8 @@ impl OngoingIssues {
             let is_first_report = known.is_none()
                 && matches!(
                     kind,
-                    TroubleKind::CrashSuspect
+                    TroubleKind::AckOverdue
+                        | TroubleKind::CrashSuspect
                         | TroubleKind::DeadLettering
                         | TroubleKind::Expiring
                         | TroubleKind::FallsBehind

@@ -71,7 +71,7 @@ use crate::status::health::NotReady;
 use crate::status::lag_trend::LagTrends;
 use crate::status::metrics::publish::MetricsPublisher;
 use crate::status::snapshot::{
-    FetchState, History, Ownership, PartitionStatus, Sample, SharedStatus, Status,
+    FetchState, History, Ownership, PartitionStatus, Sample, SharedStatus, Status, Trouble,
 };
 
 /// The interval between status snapshots.
@@ -115,6 +115,7 @@ pub(crate) struct MemberView<'a, C> {
     pub(crate) partitions: &'a Partitions,
     pub(crate) records: &'a Records,
     pub(crate) writes: &'a Writes,
+    pub(crate) overdue_acks: &'a [Trouble],
     pub(crate) is_stopping: bool,
 }
 
@@ -383,6 +384,7 @@ impl HealthMonitor {
         self.fetches.check(fetch_stats, &mut status, cx, now);
         let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));
         of_topics.extend(conflicting_keys);
+        of_topics.extend_from_slice(view.overdue_acks);
         of_topics.extend(self.fetch_states.troubles(&status, now));
         of_topics.extend(view.partitions.unowned_troubles(now));
         of_topics.extend(view.partitions.causal_trouble(now));

@@ -99,6 +99,9 @@ pub enum TroubleKind {
     RetentionAtRisk,
     /// The broker drops the metadata of commits, so hole maps are lost.
     MetadataNotStored,
+    /// A record of an [ordered stream](crate::Builder::ordered_stream) has not been acknowledged for twice
+    /// [`stuck_after`](crate::Route::stuck_after). The oldest one of each partition is listed.
+    AckOverdue,
     /// Records wait because the hole map is too long.
     MapFull,
     /// Within the last hour, a causal commit was too large for one request, and lost its hole maps and riders.
@@ -140,7 +143,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 34] = [
+    pub(crate) const OF_MEMBERS: [Self; 35] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -159,6 +162,7 @@ impl TroubleKind {
         Self::DatabaseRestored,
         Self::RetentionAtRisk,
         Self::MetadataNotStored,
+        Self::AckOverdue,
         Self::MapFull,
         Self::CommitTooLarge,
         Self::CatchUpFails,
@@ -297,6 +301,7 @@ impl TroubleKind {
                 WAITS_FOR_CAUSE,
                 "records wait for a cause",
             ],
+            Self::AckOverdue => ["ack_overdue", ACK_OVERDUE, "a record's acknowledgement is overdue"],
             Self::MapFull => ["map_full", MAP_FULL, "a hole map is full"],
             Self::FallsBehind => ["falls_behind", FALLS_BEHIND, "consumer lag is growing"],
             Self::CallHangs => ["call_hangs", A_CALL_HANGS, "a handler call is stuck"],

@@ -289,6 +289,13 @@ const TROUBLES = {
     advice: waits ? waits.find(wait => wait.due)?.remedy : "Open the page of a member: it shows what its records wait for.",
     note: "lag is growing",
   }),
+  ack_overdue: () => ({
+    title: "A record's acknowledgement is overdue",
+    facts: "The ordered stream has waited for its Ack for twice stuck_after.",
+    next: "Its partition's offset stands still, and the later records of its key fill the buffer.",
+    advice: "Find the flush that holds its Ack, and give it a timeout. Restart this member to deliver the record again.",
+    note: "an Ack is overdue",
+  }),
   call_hangs: trouble => ({
     title: "A handler call is stuck",
     facts: behindIt(trouble),
