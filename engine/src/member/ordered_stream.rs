@@ -140,7 +140,11 @@ impl OrderedStream {
         let record = Record::new(Message::Shared(shared), &at, fence, Arc::clone(&cx.shared));
         let id = self.sender.next_ticket(self.unacked.vacant_key());
         let sequence = id.sequence;
-        self.unacked.insert(Unacked { sending, sequence, sent_at: now });
+        self.unacked.insert(Unacked {
+            sending,
+            sequence,
+            sent_at: now,
+        });
         let ticket = Ticket {
             id,
             channel: Arc::clone(&lane.channel),
@@ -268,7 +272,12 @@ impl OrderedStream {
         self.overdue.troubles(&self.unacked, cx, now)
     }
 
-    pub(super) fn request_flush_if_blocked(&mut self, core: &EngineCore, cx: &Context, now: Timestamp) {
+    pub(super) fn request_flush_if_blocked(
+        &mut self,
+        core: &EngineCore,
+        cx: &Context,
+        now: Timestamp,
+    ) {
         let is_needed = self.needs_acks(core, cx);
         self.flush_request.update(is_needed, now);
     }
@@ -301,9 +310,13 @@ impl OrderedStream {
         let sequence = match self.oldest.get(&slot) {
             Some(&(known, sequence)) if known == offset => sequence,
             _ => {
-                let mut records = self.unacked.iter().map(|(_, record)| (record.sending.at, record.sequence));
+                let mut records = self
+                    .unacked
+                    .iter()
+                    .map(|(_, record)| (record.sending.at, record.sequence));
                 let found = records.find(|(at, _)| (at.slot, at.offset) == (slot, offset));
-                let found = found.filter(|(at, _)| self.lanes.get(&at.lane).is_some_and(Lane::has_recovered));
+                let found = found
+                    .filter(|(at, _)| self.lanes.get(&at.lane).is_some_and(Lane::has_recovered));
                 let sequence = found.map(|(_, sequence)| sequence);
                 self.oldest.insert(slot, (offset, sequence));
                 sequence
@@ -313,7 +326,11 @@ impl OrderedStream {
     }
 
     fn forget_if_oldest(&mut self, at: &TaskRef) {
-        if self.oldest.get(&at.slot).is_some_and(|(offset, _)| *offset == at.offset) {
+        if self
+            .oldest
+            .get(&at.slot)
+            .is_some_and(|(offset, _)| *offset == at.offset)
+        {
             self.oldest.remove(&at.slot);
         }
     }

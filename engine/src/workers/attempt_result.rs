@@ -295,7 +295,9 @@ impl AttemptResult {
                 .map_or(FailureCause::Unknown, FailureCause::Symptom),
             Outcome::Overloaded(..) => FailureCause::Pushback(Pushback::Overloaded),
             Outcome::Postpone(_) => FailureCause::Pushback(Pushback::Postponed),
-            Outcome::Unavailable(_) | Outcome::UnavailableFor(..) => FailureCause::Pushback(Pushback::Unavailable),
+            Outcome::Unavailable(_) | Outcome::UnavailableFor(..) => {
+                FailureCause::Pushback(Pushback::Unavailable)
+            }
             _ => FailureCause::Unknown,
         };
         let verdict = self.into_verdict(payload, shared);

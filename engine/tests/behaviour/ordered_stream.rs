@@ -1,5 +1,9 @@
 //! A stream whose keys go on while earlier records await their acknowledgements.
 
+mod scenario;
+mod search;
+mod store;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 use std::time::Duration;
@@ -254,7 +258,10 @@ fn next_request_waits_for_the_last_flush() {
         let mut pipeline = Pipeline::start(builder, &"ab".repeat(500));
         let mut uploading = pipeline.gather();
         assert!(pipeline.wants_flush());
-        pipeline.engine.feed("t", 1, "c", "").advance(SECOND * 9 / 2);
+        pipeline
+            .engine
+            .feed("t", 1, "c", "")
+            .advance(SECOND * 9 / 2);
         let _live = pipeline.gather();
         assert!(!pipeline.wants_flush());
         end(&mut pipeline, &mut uploading);
@@ -283,7 +290,10 @@ fn request_does_not_wait_for_an_older_flush() {
     pipeline.engine.advance(5 * SECOND);
     for _ in 0..2 {
         pipeline.engine.feed("t", 1, "b", "");
-        pipeline.gather().into_iter().for_each(|(_, ack)| ack.done());
+        pipeline
+            .gather()
+            .into_iter()
+            .for_each(|(_, ack)| ack.done());
         assert!(pipeline.wants_flush());
     }
 }
@@ -441,7 +451,10 @@ fn gathering_is_healthy_until_the_flush_is_overdue() {
     );
     assert!(late.to_string().contains("flush_requested"), "{late}");
     let overdue = verdict_after(150);
-    assert!(overdue["level"] == "bad" && overdue["cause"] == "ack_overdue", "{overdue}");
+    assert!(
+        overdue["level"] == "bad" && overdue["cause"] == "ack_overdue",
+        "{overdue}"
+    );
 }
 
 #[test]
@@ -460,8 +473,14 @@ fn lost_ack_is_named() {
     assert_eq!(status_after(19)["verdict"]["level"], "good");
     let status = status_after(2);
     let (verdict, trouble) = (&status["verdict"], &status["troubles"][0]);
-    assert!(verdict["level"] == "warn" && verdict["cause"] == "ack_overdue", "{verdict}");
-    assert!(trouble["offset"] == 1 && trouble["key"].is_null(), "{trouble}");
+    assert!(
+        verdict["level"] == "warn" && verdict["cause"] == "ack_overdue",
+        "{verdict}"
+    );
+    assert!(
+        trouble["offset"] == 1 && trouble["key"].is_null(),
+        "{trouble}"
+    );
     lost.done();
     assert_eq!(status_after(1)["verdict"]["level"], "good");
     assert_eq!(pipeline.engine.status().stuck, 0);
@@ -474,7 +493,13 @@ fn timer_of_five_minutes_raises_nothing() {
     for minute in 1..=16 {
         pipeline.engine.feed("t", 0, "a", "").advance(60 * SECOND);
         assert_eq!(pipeline.engine.status().troubles, []);
-        let next = if minute % 5 == 0 { pipeline.gather() } else { Vec::new() };
-        std::mem::replace(&mut uploading, next).into_iter().for_each(|(_, ack)| ack.done());
+        let next = if minute % 5 == 0 {
+            pipeline.gather()
+        } else {
+            Vec::new()
+        };
+        std::mem::replace(&mut uploading, next)
+            .into_iter()
+            .for_each(|(_, ack)| ack.done());
     }
 }

@@ -196,7 +196,12 @@ impl Flusher {
         });
         let flusher = Arc::new(Self(Mutex::new(None)));
         let waker = Arc::clone(&flusher).into();
-        assert!(flush.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        assert!(
+            flush
+                .as_mut()
+                .poll(&mut Context::from_waker(&waker))
+                .is_pending()
+        );
         *flusher.0.lock().expect("not poisoned") = Some(flush);
     }
 }

@@ -69,6 +69,8 @@ impl Ticket {
         ) {
             self.channel.is_closed.store(true, Ordering::Relaxed);
         }
-        self.channel.replies.send(StreamEvent::Ack(self.id, outcome));
+        self.channel
+            .replies
+            .send(StreamEvent::Ack(self.id, outcome));
     }
 }

@@ -29,7 +29,10 @@ enum State {
     Idle,
     /// Until the member learns that the application has the signal.
     Requested,
-    Flushing { newest: u64, until: Timestamp },
+    Flushing {
+        newest: u64,
+        until: Timestamp,
+    },
 }
 
 impl FlushRequest {
@@ -66,7 +69,9 @@ impl FlushRequest {
             Some(record) if record.sequence == last.sequence => Some(last.sequence),
             _ => {
                 let sequences = unacked.iter().map(|(_, record)| record.sequence);
-                sequences.filter(|sequence| flushed.contains(sequence)).max()
+                sequences
+                    .filter(|sequence| flushed.contains(sequence))
+                    .max()
             }
         };
         let until = now.after(MAX_FLUSH_WAIT);

@@ -26,7 +26,12 @@ impl OverdueAcks {
     }
 
     /// Returns a problem for the oldest overdue record of each assigned partition.
-    pub(super) fn troubles(&mut self, unacked: &Slab<Unacked>, cx: &Context, now: Timestamp) -> Vec<Trouble> {
+    pub(super) fn troubles(
+        &mut self,
+        unacked: &Slab<Unacked>,
+        cx: &Context,
+        now: Timestamp,
+    ) -> Vec<Trouble> {
         if now < self.next_scan_at {
             return Vec::new();
         }
@@ -39,8 +44,15 @@ impl OverdueAcks {
         }
         let first_sent_at = oldest.values().map(|record| record.sent_at).min();
         self.next_scan_at = first_sent_at.unwrap_or(now).after(self.max_wait);
-        oldest.retain(|slot, record| cx.slots.epoch(*slot).is_some() && now.since(record.sent_at) >= self.max_wait);
-        let trouble = |(slot, Unacked { sending, sent_at, .. }): (_, &Unacked)| Trouble {
+        oldest.retain(|slot, record| {
+            cx.slots.epoch(*slot).is_some() && now.since(record.sent_at) >= self.max_wait
+        });
+        let trouble = |(
+            slot,
+            Unacked {
+                sending, sent_at, ..
+            },
+        ): (_, &Unacked)| Trouble {
             key: sending.payload.logged_key(&cx.shared).map(Into::into),
             ..Trouble::new(TroubleKind::AckOverdue, now.since(*sent_at))
                 .at(cx.slots.partition(slot), sending.at.offset.get())

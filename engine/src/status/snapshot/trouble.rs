@@ -301,7 +301,11 @@ impl TroubleKind {
                 WAITS_FOR_CAUSE,
                 "records wait for a cause",
             ],
-            Self::AckOverdue => ["ack_overdue", ACK_OVERDUE, "a record's acknowledgement is overdue"],
+            Self::AckOverdue => [
+                "ack_overdue",
+                ACK_OVERDUE,
+                "a record's acknowledgement is overdue",
+            ],
             Self::MapFull => ["map_full", MAP_FULL, "a hole map is full"],
             Self::FallsBehind => ["falls_behind", FALLS_BEHIND, "consumer lag is growing"],
             Self::CallHangs => ["call_hangs", A_CALL_HANGS, "a handler call is stuck"],
