@@ -68,7 +68,7 @@ impl RecordStream {
 
     /// Waits until the engine needs the acknowledgements of the records that were yielded: a partition is being revoked,
     /// the engine drains, or an ordered stream has records that wait for them. If you gather records, flush them then. Otherwise the rebalance waits for
-    /// [`revoke_wait`](crate::Builder::revoke_wait), and the partition's next owner gets them again.
+    /// [`revoke_wait`](crate::Builder::revoke_wait).
     ///
     /// After it has completed, it does so again only once further records were yielded. An ordered stream also waits up to 5 s for
     /// the `Ack` of the newest record that was then unacknowledged, so a flush may run in the background. Revokes and drains don't
@@ -76,7 +76,14 @@ impl RecordStream {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # async fn flush(_: &mut Vec<(keyway::Record, keyway::Ack)>) {}
+    /// # use keyway::{Ack, Record};
+    /// # async fn write_and_ack(_: Vec<(Record, Ack)>) {}
+    /// async fn flush(pending: &mut Vec<(Record, Ack)>) {
+    ///     // Another member may own these by now, and have written newer ones. They are read again.
+    ///     pending.retain(|(record, _)| !record.cancelled());
+    ///     write_and_ack(std::mem::take(pending)).await;
+    /// }
+    ///
     /// # async fn run(mut records: keyway::RecordStream) {
     /// let (mut pending, mut timer) = (Vec::new(), tokio::time::interval(Duration::from_secs(30)));
     /// loop {

@@ -446,7 +446,8 @@ impl Route {
 
     /// Sets after how long a call counts as stuck. [`Health`](crate::Health) then names its record, and an extra call
     /// may take its place; see [`Route::replace_stuck`]. The stuck call keeps running, and its record runs nowhere else
-    /// in this member. Default: 5 min; at least 100 ms.
+    /// in this member. An [ordered stream](crate::Builder::ordered_stream) names a record that is unacknowledged for twice as
+    /// long. Default: 5 min; at least 100 ms.
     pub fn stuck_after(mut self, time: Duration) -> Self {
         self.own_settings.stuck_after = Some(time);
         self

@@ -47,10 +47,16 @@ impl Index {
             &self.lock(),
             &log_name(preparation.topic_id(), partition.partition)?,
         )?;
-        match stored {
-            Some(offset) => Ok(offset),
-            None => Ok(preparation.log_range(partition)?.start),
-        }
+        let log_start = || preparation.log_range(partition).map(|log| log.start);
+        Ok(match (stored, preparation.committed()) {
+            // Retention may have deleted the transaction markers between the two. A restored store needs a new group, since it may
+            // lack records there.
+            (Some(stored), Some(committed)) if stored < committed => Some(log_start()?)
+                .filter(|start| (stored..=committed).contains(start))
+                .unwrap_or(stored),
+            (Some(stored), _) => stored,
+            (None, _) => log_start()?,
+        })
     }
 
     fn add(&self, records: &[Record]) -> anyhow::Result<()> {

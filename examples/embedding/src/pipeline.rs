@@ -45,8 +45,10 @@ async fn gather(mut records: RecordStream, mut database: Connection) {
 }
 
 fn flush(database: &mut Connection, rows: Vec<(Record, Ack)>) {
+    // Another member may own the cancelled rows by now, and have written newer ones.
     let (rejected, accepted): (Vec<_>, Vec<_>) = rows
         .into_iter()
+        .filter(|(record, _)| !record.cancelled())
         .partition(|_| fastrand::u32(..ROWS_PER_REJECTION) == 0);
     let result =
         tokio::task::block_in_place(|| upsert(database, &accepted)).map_err(Failure::unavailable);

@@ -1,5 +1,7 @@
 //! Each program as processes on a real broker, through two joins, a SIGKILL and a leave.
 
+mod manual;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::Path;
@@ -173,6 +175,30 @@ fn indexer_has_each_record_once() {
                 .eq(0..indexer.produced)
         );
     }
+}
+
+#[test]
+fn indexer_continues_in_emptied_partitions() {
+    let mut indexer = Deployment::new("indexer");
+    let (cluster, name) = (indexer.cluster, indexer.name.clone());
+    let record = |n: i32| (Some(n), Some("key"), n.to_string());
+    cluster.produce_transaction(&name, (0..PARTITIONS).map(record), true);
+    indexer.produced = PARTITIONS;
+    let member = indexer.start();
+    indexer.until_caught_up();
+    indexer.leave(member);
+    for (partition, end) in (0..).zip(cluster.end_offsets(&name)) {
+        cluster.delete_records(&name, partition, end);
+    }
+    indexer.produce(KEYS);
+    let _member = indexer.start();
+    indexer.until_caught_up();
+    assert!(
+        indexer
+            .numbers("body", "documents")
+            .into_iter()
+            .eq(0..indexer.produced)
+    );
 }
 
 #[test]
