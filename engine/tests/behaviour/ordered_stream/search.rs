@@ -97,7 +97,7 @@ impl Run {
         };
         let store = Mutex::new(Store::new(scenario));
         Self::of(engine(builder), scenario, inputs, &store, |store| {
-            gathering.step(scenario, store)
+            gathering.step(scenario, store);
         })
     }
 
