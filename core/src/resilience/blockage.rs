@@ -217,14 +217,14 @@ impl Resilience {
         let mut successes = calls.of_kind(ResultKind::Succeeded);
         self.blockage.is_outage_refuted &= !successes.any(|it| self.blockage.has_met_outage(it));
         // A batch may have several records of a lane, and only the first that fails blocks it.
-        let lanes = calls.each.chunk_by(|one, next| one.lane == next.lane);
+        let lanes = || calls.each.chunk_by(|one, next| one.lane == next.lane);
         // One bad record fails a whole batch.
         let weight = if calls.batch_failed {
-            1.0 / lanes.clone().count() as f32
+            1.0 / lanes().count() as f32
         } else {
             1.0
         };
-        for call in lanes.filter_map(|calls| calls.iter().find(has_failed)) {
+        for call in lanes().filter_map(|calls| calls.iter().find(has_failed)) {
             let kind = call.failure_kind(self.successes());
             self.blockage.record_failure(call, kind, weight, calls.now);
             let tenants = self.tenants.as_mut();
