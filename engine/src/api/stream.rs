@@ -70,9 +70,9 @@ impl RecordStream {
     /// the engine drains, or an ordered stream has records that wait for them. If you gather records, flush them then. Otherwise the rebalance waits for
     /// [`revoke_wait`](crate::Builder::revoke_wait).
     ///
-    /// After it has completed, it does so again only once further records were yielded. An ordered stream also waits up to 5 s for
-    /// the `Ack` of the newest record that was then unacknowledged, so a flush may run in the background. Revokes and drains don't
-    /// wait for that. The future is cancel safe, and does not borrow the stream.
+    /// After it has completed, it does so again only once further records were yielded. A flush may run in the background: an
+    /// ordered stream waits up to 5 s for its `Ack`s, until further records fill a buffer, a partition is revoked or the engine
+    /// drains. The future is cancel safe, and does not borrow the stream.
     ///
     /// ```no_run
     /// # use std::time::Duration;

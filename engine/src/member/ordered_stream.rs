@@ -19,7 +19,7 @@ use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, TaskRef, Timestamp};
 use keyway_offsets::Offset;
 use slab::Slab;
 
-use self::flush_request::FlushRequest;
+use self::flush_request::{FlushRequest, Need};
 use self::overdue::OverdueAcks;
 use super::context::Context;
 use super::gate::EngineCore;
@@ -48,6 +48,8 @@ pub(super) struct OrderedStream {
     acknowledged: Vec<Acknowledged<Message>>,
     /// The assignments whose fetches the core has paused.
     paused: HashMap<PartitionSlot, Option<Epoch>>,
+    /// By slot, the sequence number of the record that was sent last.
+    last_sent: Vec<u64>,
     /// True if a rate limit or a delay can fill the buffers, which no flush would relieve.
     is_throttled: bool,
     /// True if records can wait for timers of their own, so that the oldest one of a blocked partition is out alone.
@@ -99,6 +101,7 @@ impl OrderedStream {
             outgoing: Vec::new(),
             acknowledged: Vec::new(),
             paused: HashMap::default(),
+            last_sent: Vec::new(),
             is_throttled: rates.iter().any(Option::is_some) || !route.overload.delay.is_zero(),
             has_timed_lanes: route.rates.key.is_some() || !route.overload.delay.is_zero(),
             oldest: HashMap::default(),
@@ -140,6 +143,10 @@ impl OrderedStream {
         let record = Record::new(Message::Shared(shared), &at, fence, Arc::clone(&cx.shared));
         let id = self.sender.next_ticket(self.unacked.vacant_key());
         let sequence = id.sequence;
+        if self.last_sent.len() <= at.slot.index() {
+            self.last_sent.resize(at.slot.index() + 1, 0);
+        }
+        self.last_sent[at.slot.index()] = sequence;
         self.unacked.insert(Unacked {
             sending,
             sequence,
@@ -183,7 +190,7 @@ impl OrderedStream {
         let Some(Unacked { mut sending, .. }) = self.unacked.try_remove(id.index) else {
             return;
         };
-        self.flush_request.on_ack(id.sequence);
+        self.flush_request.on_ack(id.sequence, now);
         let is_skipped = matches!(outcome, Outcome::Skip);
         match outcome {
             Outcome::Done | Outcome::Skip => {}
@@ -278,31 +285,40 @@ impl OrderedStream {
         cx: &Context,
         now: Timestamp,
     ) {
-        let is_needed = self.needs_acks(core, cx);
-        self.flush_request.update(is_needed, now);
+        let need = self.need(core, cx);
+        self.flush_request.update(need, now);
     }
 
-    /// Returns true if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
-    fn needs_acks(&mut self, core: &EngineCore, cx: &Context) -> bool {
+    /// A flush is needed if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
+    fn need(&mut self, core: &EngineCore, cx: &Context) -> Need {
         let (buffered, running) = core.load();
         if running > 0 {
-            return false;
+            return Need::Never;
         }
-        if self.blocked_lanes > 0 && buffered > self.unacked.len() {
-            return true;
+        let paused = self.paused.iter();
+        let paused = paused.filter(|(slot, epoch)| {
+            cx.slots.epoch(**slot) == **epoch && core.has_writes_in_flight(**slot)
+        });
+        let last_of_paused = paused
+            .map(|(slot, _)| self.last_sent.get(slot.index()).copied().unwrap_or(0))
+            .max();
+        let is_uncovered =
+            last_of_paused.is_some_and(|sequence| !self.flush_request.has_covered(sequence));
+        if !self.is_throttled && (core.is_full() || is_uncovered) {
+            return Need::Now;
         }
+        let fills_buffer = (core.is_full() || last_of_paused.is_some())
+            && (!self.is_throttled || 2 * self.unacked.len() >= buffered);
+        let fills_window = self.blocked_lanes > 0 && buffered > self.unacked.len();
         let mut blocking = core.records_blocking_maps();
-        if !self.has_timed_lanes && blocking.any(|(slot, offset)| self.awaits_flush(slot, offset)) {
-            return true;
+        if fills_buffer
+            || fills_window
+            || (!self.has_timed_lanes
+                && blocking.any(|(slot, offset)| self.awaits_flush(slot, offset)))
+        {
+            return Need::AfterLastFlush;
         }
-        if self.is_throttled && 2 * self.unacked.len() < buffered {
-            return false;
-        }
-        let mut paused = self.paused.iter();
-        core.is_full()
-            || paused.any(|(&slot, &epoch)| {
-                cx.slots.epoch(slot) == epoch && core.has_writes_in_flight(slot)
-            })
+        Need::Never
     }
 
     /// Returns true if a partition's oldest record is out, is no retry, and has not been in a requested flush.

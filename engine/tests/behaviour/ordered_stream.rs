@@ -249,9 +249,10 @@ fn only_full_buffers_request_a_flush() {
 #[test]
 fn next_request_waits_for_the_last_flush() {
     type Rows = Vec<(Record, Ack)>;
-    let endings: [fn(&mut Pipeline, &mut Rows); 2] = [
+    let endings: [fn(&mut Pipeline, &mut Rows); 3] = [
         |_, uploading| uploading.pop().expect("a row").1.done(),
         |pipeline, _| _ = pipeline.engine.advance(SECOND),
+        |pipeline, _| _ = pipeline.engine.feed_all("t", 2, [("d", ""); 200]),
     ];
     for (number, end) in endings.into_iter().enumerate() {
         let builder = base_builder().partition_buffer(100);
@@ -268,6 +269,20 @@ fn next_request_waits_for_the_last_flush() {
         let _more = pipeline.gather();
         assert!(pipeline.wants_flush(), "ending {number}");
     }
+}
+
+#[test]
+fn partial_flush_is_followed_by_a_request() {
+    let mut pipeline = Pipeline::start(base_builder().partition_buffer(100), &"ab".repeat(500));
+    let mut rows = pipeline.gather();
+    assert!(pipeline.wants_flush());
+    pipeline.engine.advance(SECOND / 10);
+    rows.remove(0).1.done();
+    pipeline.engine.feed("t", 1, "c", "");
+    let _live = pipeline.gather();
+    assert!(!pipeline.wants_flush());
+    pipeline.engine.advance(SECOND / 10);
+    assert!(pipeline.wants_flush());
 }
 
 #[test]

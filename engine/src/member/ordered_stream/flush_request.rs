@@ -1,4 +1,4 @@
-//! Requests one flush at a time.
+//! Requests a flush, unless one that is in progress may be all that the member needs.
 //!
 //! A pipeline may upload in the background. Its member stays blocked until that upload ends, and would meanwhile request a flush of
 //! each few records that arrive. So a request is followed by a wait for the newest record that its flush covers.
@@ -13,26 +13,35 @@ use super::Unacked;
 use crate::api::stream::{StreamEvent, StreamSender, TicketId};
 use crate::base::replies::Replies;
 
-/// The max wait for a flush, since its `Ack` may never come.
+/// The max wait for a flush, since its `Ack`s may never come.
 const MAX_FLUSH_WAIT: Duration = Duration::from_secs(5);
+
+/// When the member needs a flush.
+#[derive(Clone, Copy)]
+pub(super) enum Need {
+    Never,
+    /// Once the last one has ended, which may be enough.
+    AfterLastFlush,
+    /// Records that no flush has covered fill a buffer. Waiting would keep uploads from overlapping, and halve their throughput.
+    Now,
+}
 
 pub(super) struct FlushRequest {
     sender: Arc<StreamSender>,
     member: Arc<Replies<StreamEvent>>,
-    state: State,
+    /// True until the member learns that the application has the signal.
+    is_requested: bool,
     /// The sequence number of the last record that a requested flush has covered.
     covered: u64,
+    last_flush: Option<Flush>,
 }
 
-#[derive(Clone, Copy)]
-enum State {
-    Idle,
-    /// Until the member learns that the application has the signal.
-    Requested,
-    Flushing {
-        newest: u64,
-        until: Timestamp,
-    },
+/// A requested flush that has not ended.
+struct Flush {
+    /// The sequence number of its newest record.
+    newest: u64,
+    began_at: Timestamp,
+    awaited_until: Timestamp,
 }
 
 impl FlushRequest {
@@ -40,8 +49,9 @@ impl FlushRequest {
         Self {
             sender,
             member: Arc::new(member),
-            state: State::Idle,
+            is_requested: false,
             covered: 0,
+            last_flush: None,
         }
     }
 
@@ -50,16 +60,21 @@ impl FlushRequest {
         sequence <= self.covered
     }
 
-    pub(super) fn update(&mut self, is_needed: bool, now: Timestamp) {
-        self.state = match self.state {
-            State::Flushing { until, .. } if now < until => return,
-            State::Requested if is_needed || !self.sender.withdraw_request(&self.member) => return,
-            _ if is_needed => {
-                self.sender.request_one_flush(&self.member);
-                State::Requested
-            }
-            _ => State::Idle,
+    pub(super) fn update(&mut self, need: Need, now: Timestamp) {
+        let is_due = match need {
+            Need::Never => false,
+            Need::AfterLastFlush => self
+                .last_flush
+                .as_ref()
+                .is_none_or(|flush| now >= flush.awaited_until),
+            Need::Now => true,
         };
+        if is_due && !self.is_requested {
+            self.sender.request_one_flush(&self.member);
+            self.is_requested = true;
+        } else if !is_due && self.is_requested {
+            self.is_requested = !self.sender.withdraw_request(&self.member);
+        }
     }
 
     /// Call it when the application has the signal, and the records up to `last`. Those of earlier flushes have had their wait.
@@ -74,13 +89,25 @@ impl FlushRequest {
                     .max()
             }
         };
-        let until = now.after(MAX_FLUSH_WAIT);
-        self.state = newest.map_or(State::Idle, |newest| State::Flushing { newest, until });
+        self.is_requested = false;
+        self.last_flush = newest.map(|newest| Flush {
+            newest,
+            began_at: now,
+            awaited_until: now.after(MAX_FLUSH_WAIT),
+        });
     }
 
-    pub(super) fn on_ack(&mut self, sequence: u64) {
-        if matches!(self.state, State::Flushing { newest, .. } if newest == sequence) {
-            self.state = State::Idle;
+    /// A pipeline may flush only some of its records, such as those of its largest table, and leave the newest for later. So once it
+    /// has responded, the rest gets only as long again.
+    pub(super) fn on_ack(&mut self, sequence: u64, now: Timestamp) {
+        match &mut self.last_flush {
+            Some(flush) if sequence == flush.newest => self.last_flush = None,
+            Some(flush) if sequence < flush.newest => {
+                flush.awaited_until = flush
+                    .awaited_until
+                    .min(now.after(now.since(flush.began_at)));
+            }
+            _ => {}
         }
     }
 }
