@@ -346,6 +346,11 @@ impl StreamSender {
         TicketId { sequence, index }
     }
 
+    /// Returns the sequence number of the record that the application got last.
+    pub(crate) fn last_yielded(&self) -> u64 {
+        self.0.lock().last_yielded.sequence
+    }
+
     /// Requests one flush of an ordered stream. The member gets [`StreamEvent::Flush`] when the application has the signal.
     pub(crate) fn request_one_flush(&self, member: &Arc<Replies<StreamEvent>>) {
         let mut state = self.0.lock();

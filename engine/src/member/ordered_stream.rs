@@ -65,7 +65,8 @@ pub(super) struct OrderedStream {
 struct Unacked {
     sending: Sending<Message>,
     sequence: u64,
-    sent_at: Timestamp,
+    /// When it was first seen with the application, or `NEVER`.
+    yielded_at: Timestamp,
 }
 
 struct Lane {
@@ -150,7 +151,7 @@ impl OrderedStream {
         self.unacked.insert(Unacked {
             sending,
             sequence,
-            sent_at: now,
+            yielded_at: Timestamp::NEVER,
         });
         let ticket = Ticket {
             id,
@@ -276,7 +277,8 @@ impl OrderedStream {
     }
 
     pub(super) fn troubles(&mut self, cx: &Context, now: Timestamp) -> Vec<Trouble> {
-        self.overdue.troubles(&self.unacked, cx, now)
+        self.overdue
+            .troubles(&mut self.unacked, &self.sender, cx, now)
     }
 
     pub(super) fn request_flush_if_blocked(

@@ -465,7 +465,7 @@ fn gathering_is_healthy_until_the_flush_is_overdue() {
         "{early} {late}"
     );
     assert!(late.to_string().contains("flush_requested"), "{late}");
-    let overdue = verdict_after(150);
+    let overdue = verdict_after(240);
     assert!(
         overdue["level"] == "bad" && overdue["cause"] == "ack_overdue",
         "{overdue}"
@@ -486,7 +486,7 @@ fn lost_ack_is_named() {
         json_of(&mut pipeline.engine, "/status")
     };
     assert_eq!(status_after(19)["verdict"]["level"], "good");
-    let status = status_after(2);
+    let status = status_after(4);
     let (verdict, trouble) = (&status["verdict"], &status["troubles"][0]);
     assert!(
         verdict["level"] == "warn" && verdict["cause"] == "ack_overdue",
@@ -499,6 +499,16 @@ fn lost_ack_is_named() {
     lost.done();
     assert_eq!(status_after(1)["verdict"]["level"], "good");
     assert_eq!(pipeline.engine.status().stuck, 0);
+}
+
+#[test]
+fn slow_pipeline_has_no_overdue_ack() {
+    let mut pipeline = Pipeline::start(base_builder().stuck_after(10 * SECOND), &"ab".repeat(30));
+    while let Some((_, ack)) = pipeline.next() {
+        ack.done();
+        assert_eq!(pipeline.engine.advance(SECOND).status().troubles, []);
+    }
+    assert_eq!(committed_offset(&pipeline.engine, 0), Some(60));
 }
 
 #[test]
