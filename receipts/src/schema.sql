@@ -7,8 +7,7 @@ DO $install$
 DECLARE
     installed int := 0;
     callers_path CONSTANT text := current_setting('search_path');
-    own_path text;
-    needs_path boolean;
+    is_hidden boolean;
     home text;
     new_tables text;
     role_id oid;
@@ -17,7 +16,11 @@ PERFORM pg_advisory_xact_lock(hashtext('keyway_receipts'));
 IF EXISTS (SELECT FROM pg_proc WHERE proname = 'receipts_version' AND pg_function_is_visible(oid)) THEN
     installed := receipts_version();
 END IF;
-IF installed > 3 THEN RETURN; END IF;
+-- In the schema `keyway`, two functions of 0.1.7 are replaced, unless they have their own path or their owner has altered them.
+IF installed > 3 OR installed = 3 AND (
+    SELECT bool_and(pronamespace::regnamespace::text = 'keyway' AND prosrc NOT LIKE '%callers_path%' AND proconfig IS NULL AND NOT prosecdef)
+    FROM pg_proc WHERE oid IN (to_regprocedure('keyway_receipts(text[])'), to_regprocedure('confirm_receipts(text)'))
+) IS NOT TRUE THEN RETURN; END IF;
 
 -- An upgrade stays in its schema, since new tables in an earlier one would hide the receipts.
 home := coalesce(
@@ -26,16 +29,11 @@ home := coalesce(
     quote_ident(current_schema),
     callers_path
 );
+-- A migration tool may have another path than the service.
+is_hidden := home = 'keyway' AND EXISTS (SELECT FROM pg_class WHERE relname IN ('receipts', 'floors') AND relnamespace::regnamespace::text <> home);
+PERFORM set_config('search_path', CASE installed WHEN 3 THEN 'keyway, ' || callers_path ELSE home END, true);
 
--- The application's own `receipts` or `floors` come before `keyway` on the path, and may be created at any time. So two functions
--- set their own path. 0.1.7 has set it only if such a table existed, and renaming the schema outdates it.
-own_path := (
-    SELECT setting FROM pg_proc, unnest(proconfig) AS setting
-    WHERE oid = to_regprocedure('keyway_receipts(text[])') AND starts_with(setting, 'search_path=') AND installed = 3
-);
-needs_path := (home = 'keyway' AND own_path IS NULL) OR (home <> 'keyway' AND own_path = 'search_path=keyway');
-IF installed = 3 AND needs_path IS NOT TRUE THEN RETURN; END IF;
-PERFORM set_config('search_path', home, true);
+IF installed < 3 THEN
 
 -- A log is one partition as one group reads it: 'NAME/TOPIC_ID/PARTITION'.
 CREATE TABLE IF NOT EXISTS receipts (log text COLLATE "C", kafka_offset bigint, PRIMARY KEY (log, kafka_offset));
@@ -69,7 +67,7 @@ END;
 new_tables := concat(CASE WHEN installed < 2 THEN 'receipt_outputs, receipt_ranges, receipt_names, receipt_commits, ' END, 'receipt_confirmations, receipt_progress');
 FOR role_id IN
     SELECT DISTINCT grantee FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
-    WHERE oid IN ('floors'::regclass, 'receipt_names'::regclass) AND privilege_type = 'UPDATE' AND installed < 3
+    WHERE oid IN ('floors'::regclass, 'receipt_names'::regclass) AND privilege_type = 'UPDATE'
 LOOP
     EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %s', new_tables, CASE role_id WHEN 0 THEN 'PUBLIC' ELSE role_id::regrole::text END);
 END LOOP;
@@ -284,6 +282,40 @@ BEGIN
     PERFORM prune_receipts(of_log, 0, committed);
 END $$ LANGUAGE plpgsql;
 
+-- For operators
+
+-- Returns the commands that reset a stopped group to what this database has.
+CREATE OR REPLACE FUNCTION receipt_resets(of_name text) RETURNS SETOF text AS $$
+BEGIN
+    RETURN QUERY SELECT format(
+        'keyway group reset --brokers "$BROKERS" --group=''%s'' --topic=%s --to-offset %s --yes',
+        replace(groups[cardinality(groups)], $q$'$q$, $q$'"'"'$q$), topic_partition, committed
+    ) FROM receipt_commits JOIN receipt_names USING (name) WHERE name = of_name ORDER BY topic_partition;
+    IF NOT FOUND THEN RAISE 'no commits are known for the name %: see the table receipt_names', quote_literal(of_name); END IF;
+END $$ LANGUAGE plpgsql;
+
+-- Hands a name to a renamed group. The dead letters of its former names count as its own.
+CREATE OR REPLACE FUNCTION transfer_receipts(of_name text, to_group text) RETURNS void AS $$
+BEGIN
+    UPDATE receipt_names SET groups = array_remove(groups, to_group) || to_group WHERE name = of_name;
+    IF NOT FOUND THEN RAISE 'no receipts have the name %: see the table receipt_names', quote_literal(of_name); END IF;
+END $$ LANGUAGE plpgsql;
+
+CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 3' LANGUAGE sql;
+
+-- Where functions are not public by default, the callers of the old ones need the new ones too.
+FOR role_id IN
+    SELECT DISTINCT grantee FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
+    WHERE oid IN ('claim(text, bigint)'::regprocedure, 'prune_receipts(text, bigint, bigint)'::regprocedure)
+LOOP
+    EXECUTE 'GRANT EXECUTE ON FUNCTION add_receipt_range(text, bigint, bigint), delete_receipts(text, bigint, bigint), '
+        'prune_committed_receipts(text, text, text, bigint, bigint, bigint, bigint, bigint), '
+        'is_receipt_range_lost(text, text[]), receipts_version() TO '
+        || CASE role_id WHEN 0 THEN 'PUBLIC' ELSE role_id::regrole::text END;
+END LOOP;
+
+END IF; -- installed < 3
+
 -- The crate's only statement. `request` is an operation and its arguments; those of a batch come column by column.
 CREATE OR REPLACE FUNCTION keyway_receipts(request text[]) RETURNS text[] AS $$
 DECLARE
@@ -291,13 +323,23 @@ DECLARE
     setting text;
     pruned text[];
     progress bigint;
+    callers_path text;
+    response text[];
 BEGIN
-    -- After the schema is renamed, this function's own path is empty. The subquery fails if it can't tell which schema that was.
-    IF current_setting('search_path') = 'keyway' AND current_schema IS NULL THEN
-        PERFORM set_config('search_path', (
-            SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'keyway_receipts' AND 'search_path=keyway' = ANY (proconfig)
-        ), true);
+    -- The application may create its own `receipts` or `floors` at any time, and those come before `keyway` on the path. A fixed
+    -- path would break a renamed schema, and the application's triggers.
+    IF 'keyway' = ANY (current_schemas(false)) THEN
+        IF (to_regclass('receipts') <> to_regclass('keyway.receipts') OR to_regclass('floors') <> to_regclass('keyway.floors'))
+            AND to_regprocedure('keyway_receipts(text[])') = to_regprocedure('keyway.keyway_receipts(text[])')
+        THEN
+            callers_path := current_setting('search_path');
+            PERFORM set_config('search_path', 'keyway, ' || callers_path || ', pg_temp', true);
+            response := keyway_receipts(request);
+            PERFORM set_config('search_path', callers_path, true);
+            RETURN response;
+        END IF;
     END IF;
+
     -- Unlike a connection's options, these pass a pooler. An assignment is cheaper than PERFORM.
     IF current_setting('idle_in_transaction_session_timeout') = '0' THEN
         setting := set_config('idle_in_transaction_session_timeout', '10s', true);
@@ -366,26 +408,22 @@ BEGIN
     END CASE;
 END $$ LANGUAGE plpgsql;
 
--- For operators
-
--- Returns the commands that reset a stopped group to what this database has.
-CREATE OR REPLACE FUNCTION receipt_resets(of_name text) RETURNS SETOF text AS $$
-BEGIN
-    RETURN QUERY SELECT format(
-        'keyway group reset --brokers "$BROKERS" --group=''%s'' --topic=%s --to-offset %s --yes',
-        replace(groups[cardinality(groups)], $q$'$q$, $q$'"'"'$q$), topic_partition, committed
-    ) FROM receipt_commits JOIN receipt_names USING (name) WHERE name = of_name ORDER BY topic_partition;
-    IF NOT FOUND THEN RAISE 'no commits are known for the name %: see the table receipt_names', quote_literal(of_name); END IF;
-END $$ LANGUAGE plpgsql;
-
 -- Declares that this database has all writes below the group's committed offsets.
 CREATE OR REPLACE FUNCTION confirm_receipts(of_name text) RETURNS void AS $$
+DECLARE
+    callers_path text;
 BEGIN
     -- As in `keyway_receipts`.
-    IF current_setting('search_path') = 'keyway' AND current_schema IS NULL THEN
-        PERFORM set_config('search_path', (
-            SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'confirm_receipts' AND 'search_path=keyway' = ANY (proconfig)
-        ), true);
+    IF 'keyway' = ANY (current_schemas(false)) THEN
+        IF (to_regclass('receipts') <> to_regclass('keyway.receipts') OR to_regclass('floors') <> to_regclass('keyway.floors'))
+            AND to_regprocedure('confirm_receipts(text)') = to_regprocedure('keyway.confirm_receipts(text)')
+        THEN
+            callers_path := current_setting('search_path');
+            PERFORM set_config('search_path', 'keyway, ' || callers_path || ', pg_temp', true);
+            PERFORM confirm_receipts(of_name);
+            PERFORM set_config('search_path', callers_path, true);
+            RETURN;
+        END IF;
     END IF;
     UPDATE receipt_names SET history = receipts_history() WHERE name = of_name;
     IF NOT FOUND THEN RAISE 'no receipts have the name %: see the table receipt_names', quote_literal(of_name); END IF;
@@ -393,35 +431,15 @@ BEGIN
     ON CONFLICT (name) DO UPDATE SET confirmed_at = greatest(excluded.confirmed_at, last.confirmed_at + 1);
 END $$ LANGUAGE plpgsql;
 
--- Hands a name to a renamed group. The dead letters of its former names count as its own.
-CREATE OR REPLACE FUNCTION transfer_receipts(of_name text, to_group text) RETURNS void AS $$
-BEGIN
-    UPDATE receipt_names SET groups = array_remove(groups, to_group) || to_group WHERE name = of_name;
-    IF NOT FOUND THEN RAISE 'no receipts have the name %: see the table receipt_names', quote_literal(of_name); END IF;
-END $$ LANGUAGE plpgsql;
-
-CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 3' LANGUAGE sql;
-
--- Where functions are not public by default, the callers of the old ones need the new ones too.
-FOR role_id IN
-    SELECT DISTINCT grantee FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
-    WHERE oid IN ('claim(text, bigint)'::regprocedure, 'prune_receipts(text, bigint, bigint)'::regprocedure) AND installed < 3
-LOOP
-    EXECUTE 'GRANT EXECUTE ON FUNCTION add_receipt_range(text, bigint, bigint), delete_receipts(text, bigint, bigint), '
-        'prune_committed_receipts(text, text, text, bigint, bigint, bigint, bigint, bigint), '
-        'is_receipt_range_lost(text, text[]), receipts_version() TO '
-        || CASE role_id WHEN 0 THEN 'PUBLIC' ELSE role_id::regrole::text END;
-END LOOP;
-
-IF needs_path THEN
-    ALTER FUNCTION keyway_receipts(text[]) SET search_path FROM CURRENT;
-    ALTER FUNCTION confirm_receipts(text) SET search_path FROM CURRENT;
-    -- A history that names the application's table would now look like a restore.
+IF is_hidden AND installed = 3 THEN
+    -- 0.1.7 has set no path, so that table came later. A history that names it would now look like a restore.
     UPDATE receipt_names SET history = regexp_replace(history, '/[0-9]+', '/' || 'receipts'::regclass::oid)
     WHERE split_part(history, '/', 2) IN (SELECT oid::text FROM pg_class WHERE relname = 'receipts' AND oid <> 'receipts'::regclass);
-    IF FOUND THEN
-        RAISE WARNING 'claims went into your own table receipts: delete those rows, and check for records that were applied twice';
-    END IF;
+    RAISE WARNING 'if your own table receipts or floors is on the service''s search_path, claims went into it: delete those rows, and check for records that were applied twice';
+ELSIF is_hidden THEN
+    -- This saves changing the path in each call.
+    ALTER FUNCTION keyway_receipts(text[]) SET search_path FROM CURRENT;
+    ALTER FUNCTION confirm_receipts(text) SET search_path FROM CURRENT;
 END IF;
 PERFORM set_config('search_path', callers_path, true);
 

@@ -162,6 +162,28 @@ fn upgrade_leaves_a_later_table_and_reports_no_restore() {
 }
 
 #[test]
+fn upgrade_keeps_what_the_owner_has_changed() {
+    let server = Postgres::dedicated();
+    let session = session_with_own_schema(&server);
+    let audit = "CREATE TABLE audit (at timestamptz);
+        CREATE FUNCTION audit() RETURNS trigger AS 'BEGIN INSERT INTO audit VALUES (now()); RETURN NEW; END' LANGUAGE plpgsql;
+        CREATE TRIGGER audit AFTER INSERT ON keyway.receipts FOR EACH ROW EXECUTE FUNCTION audit()";
+    let definer = "ALTER FUNCTION keyway_receipts(text[]) SECURITY DEFINER; GRANT USAGE ON SCHEMA keyway TO PUBLIC";
+    let second_schema = "RESET ROLE; ALTER SCHEMA keyway RENAME TO first; CREATE SCHEMA keyway; SET search_path = first";
+    for (before, after) in [
+        (audit, APPLICATIONS_TABLE),
+        (definer, "SET ROLE other"),
+        ("", second_schema),
+    ] {
+        let claim = "SELECT keyway_receipts('{claim,a,1}');";
+        let rows = session.query(&format!(
+            "BEGIN; {SCHEMA_0_1_7} {before}; {SCHEMA} {after}; {claim} {claim} ROLLBACK"
+        ));
+        assert_eq!(rows.unwrap(), ["{new}", "{[]}"], "{before}; {after}");
+    }
+}
+
+#[test]
 fn upgrade_keeps_access_to_private_functions() {
     let server = Postgres::dedicated();
     let private = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;";
