@@ -35,6 +35,9 @@ use crate::workers::report_outcome;
 /// What an observer is told of a record that comes again without having failed.
 const REWOUND: &str = "the ordered stream rewinds the record's key";
 
+/// Behind a rate limit or a delay, about this many requested flushes can be in progress.
+const MAX_THROTTLED_FLUSHES: u64 = 16;
+
 pub(super) struct OrderedStream {
     sender: Arc<StreamSender>,
     replies: Replies<StreamEvent>,
@@ -306,11 +309,11 @@ impl OrderedStream {
             .max();
         let is_uncovered =
             last_of_paused.is_some_and(|sequence| !self.flush_request.has_covered(sequence));
-        if !self.is_throttled && (core.is_full() || is_uncovered) {
-            return Need::Now;
-        }
         let fills_buffer = (core.is_full() || last_of_paused.is_some())
             && (!self.is_throttled || 2 * self.unacked.len() >= buffered);
+        if fills_buffer && (core.is_full() || is_uncovered) && !self.is_trickling() {
+            return Need::Now;
+        }
         let fills_window = self.blocked_lanes > 0 && buffered > self.unacked.len();
         let mut blocking = core.records_blocking_maps();
         if fills_buffer
@@ -321,6 +324,15 @@ impl OrderedStream {
             return Need::AfterLastFlush;
         }
         Need::Never
+    }
+
+    /// A rate limit or a delay releases the records of a full buffer one by one. Returns true until those are worth another flush.
+    fn is_trickling(&self) -> bool {
+        let newest = || self.last_sent.iter().copied().max().unwrap_or(0);
+        self.is_throttled
+            && self.flush_request.has_covered(
+                newest().saturating_sub(self.unacked.len() as u64 / MAX_THROTTLED_FLUSHES),
+            )
     }
 
     /// Returns true if a partition's oldest record is out, is no retry, and has not been in a requested flush.

@@ -272,6 +272,21 @@ fn next_request_waits_for_the_last_flush() {
 }
 
 #[test]
+fn uploads_overlap_behind_a_rate_limit() {
+    let builder = base_builder()
+        .partition_buffer(1_000)
+        .rate(Rate::per_second(200));
+    let mut pipeline = Pipeline::start(builder, &"ab".repeat(2_000));
+    let (mut uploading, mut flushed_at) = (Vec::new(), Vec::new());
+    while pipeline.engine.advance(SECOND / 100).now() < 6 * SECOND {
+        uploading.extend(pipeline.gather());
+        flushed_at.extend(pipeline.wants_flush().then_some(uploading.len()));
+    }
+    // The first comes at half of the buffer, and each sixteenth more brings another.
+    assert!((5..=16).contains(&flushed_at.len()), "{flushed_at:?}");
+}
+
+#[test]
 fn partial_flush_is_followed_by_a_request() {
     let mut pipeline = Pipeline::start(base_builder().partition_buffer(100), &"ab".repeat(500));
     let mut rows = pipeline.gather();
