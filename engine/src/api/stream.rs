@@ -71,7 +71,7 @@ impl RecordStream {
     /// [`revoke_wait`](crate::Builder::revoke_wait).
     ///
     /// After it has completed, it does so again only once further records were yielded. A flush may run in the background: an
-    /// ordered stream waits up to 5 s for its `Ack`s, until further records fill a buffer, a partition is revoked or the engine
+    /// ordered stream without a rate limit or a delay waits up to 5 s for its `Ack`s, until further records fill a buffer, a partition is revoked or the engine
     /// drains. The future is cancel safe, and does not borrow the stream.
     ///
     /// ```no_run

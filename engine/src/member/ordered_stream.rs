@@ -35,9 +35,6 @@ use crate::workers::report_outcome;
 /// What an observer is told of a record that comes again without having failed.
 const REWOUND: &str = "the ordered stream rewinds the record's key";
 
-/// Behind a rate limit or a delay, about this many requested flushes can be in progress.
-const MAX_THROTTLED_FLUSHES: u64 = 16;
-
 pub(super) struct OrderedStream {
     sender: Arc<StreamSender>,
     replies: Replies<StreamEvent>,
@@ -311,10 +308,16 @@ impl OrderedStream {
             last_of_paused.is_some_and(|sequence| !self.flush_request.has_covered(sequence));
         let fills_buffer = (core.is_full() || last_of_paused.is_some())
             && (!self.is_throttled || 2 * self.unacked.len() >= buffered);
-        if fills_buffer && (core.is_full() || is_uncovered) && !self.is_trickling() {
+        let fills_window = self.blocked_lanes > 0 && buffered > self.unacked.len();
+        // A rate limit or a delay releases records one by one, which hides whether the last flush has covered enough.
+        let is_urgent = if self.is_throttled {
+            fills_buffer || fills_window
+        } else {
+            core.is_full() || is_uncovered
+        };
+        if is_urgent {
             return Need::Now;
         }
-        let fills_window = self.blocked_lanes > 0 && buffered > self.unacked.len();
         let mut blocking = core.records_blocking_maps();
         if fills_buffer
             || fills_window
@@ -324,15 +327,6 @@ impl OrderedStream {
             return Need::AfterLastFlush;
         }
         Need::Never
-    }
-
-    /// A rate limit or a delay releases the records of a full buffer one by one. Returns true until those are worth another flush.
-    fn is_trickling(&self) -> bool {
-        let newest = || self.last_sent.iter().copied().max().unwrap_or(0);
-        self.is_throttled
-            && self.flush_request.has_covered(
-                newest().saturating_sub(self.unacked.len() as u64 / MAX_THROTTLED_FLUSHES),
-            )
     }
 
     /// Returns true if a partition's oldest record is out, is no retry, and has not been in a requested flush.

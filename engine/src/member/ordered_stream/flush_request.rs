@@ -22,7 +22,7 @@ pub(super) enum Need {
     Never,
     /// Once the last one has ended, which may be enough.
     AfterLastFlush,
-    /// Records that no flush has covered fill a buffer. Waiting would keep uploads from overlapping, and halve their throughput.
+    /// As when records that no flush has covered fill a buffer. Waiting would keep uploads from overlapping, and halve their throughput.
     Now,
 }
 
