@@ -228,6 +228,12 @@ impl Producer {
         self.throttling.until()
     }
 
+    /// Returns the shortest time from a request to its response, which is close to the network's round trip. It is zero
+    /// before the first response.
+    pub(crate) fn min_round_trip(&self) -> Duration {
+        self.native.min_round_trip().unwrap_or_default()
+    }
+
     fn handle_event(&self, event: ProducerEvent, reports: &mut Vec<DeliveryReport>) {
         match event {
             ProducerEvent::Batch(batch) => {

@@ -131,6 +131,10 @@ impl Responses {
         self.lock().clone()
     }
 
+    pub(super) fn min_round_trip(&self) -> Option<Duration> {
+        self.lock().min_round_trip
+    }
+
     fn lock(&self) -> MutexGuard<'_, ResponseTotals> {
         self.totals.lock().unwrap_or_else(PoisonError::into_inner)
     }

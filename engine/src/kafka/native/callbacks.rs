@@ -212,12 +212,12 @@ const INTERCEPTOR: &CStr = c"keyway";
 
 unsafe extern "C" fn on_new(
     rk: *mut rd_kafka_t,
-    conf: *const rd_kafka_conf_t,
+    _conf: *const rd_kafka_conf_t,
     opaque: *mut c_void,
-    text: *mut c_char,
-    capacity: usize,
+    _text: *mut c_char,
+    _capacity: usize,
 ) -> rd_kafka_resp_err_t {
-    // SAFETY: the client being created, with the pointer from `install`.
+    // SAFETY: the client being created, with the pointer from `install` or `install_producer`.
     unsafe {
         // This fails only for a second interceptor of the same name.
         sys::rd_kafka_interceptor_add_on_response_received(
@@ -226,19 +226,6 @@ unsafe extern "C" fn on_new(
             Some(on_response),
             opaque,
         );
-        intercept_connections(rk, conf, opaque, text, capacity)
-    }
-}
-
-unsafe extern "C" fn intercept_connections(
-    rk: *mut rd_kafka_t,
-    _conf: *const rd_kafka_conf_t,
-    opaque: *mut c_void,
-    _text: *mut c_char,
-    _capacity: usize,
-) -> rd_kafka_resp_err_t {
-    // SAFETY: the client being created, with the pointer from `install` or `install_producer`.
-    unsafe {
         sys::rd_kafka_interceptor_add_on_request_sent(
             rk,
             INTERCEPTOR.as_ptr(),
@@ -289,7 +276,7 @@ unsafe extern "C" fn on_response(
     opaque: *mut c_void,
 ) -> rd_kafka_resp_err_t {
     if let Ok(micros) = u64::try_from(round_trip_micros) {
-        // SAFETY: the pointer of `install`.
+        // SAFETY: the pointer of `install` or `install_producer`.
         let callbacks = unsafe { &*opaque.cast::<Callbacks>() };
         callbacks.joins.on_response(api_key);
         let round_trip = Duration::from_micros(micros);
@@ -360,7 +347,7 @@ pub(super) unsafe fn install_producer(conf: *mut rd_kafka_conf_t, callbacks: &Ca
         sys::rd_kafka_conf_interceptor_add_on_new(
             conf,
             INTERCEPTOR.as_ptr(),
-            Some(intercept_connections),
+            Some(on_new),
             ptr::from_ref(callbacks).cast_mut().cast(),
         );
     }

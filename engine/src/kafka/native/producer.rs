@@ -1,6 +1,6 @@
 //! The native producer: messages in, delivery reports out, each with its message's sequence number.
 //!
-//! Its only callbacks are for the log, throttling, requests and connection states. Everything else comes as events of its main queue, which one thread takes with
+//! Its only callbacks are for the log, throttling, requests, responses and connection states. Everything else comes as events of its main queue, which one thread takes with
 //! [`NativeProducer::next`]. The last owner destroys it, on that thread.
 
 use std::ffi::{c_char, c_void};
@@ -257,6 +257,10 @@ impl NativeProducer {
 
     pub(crate) fn has_lost_coordinator(&self) -> bool {
         self.callbacks.coordinator.is_lost()
+    }
+
+    pub(crate) fn min_round_trip(&self) -> Option<Duration> {
+        self.callbacks.responses.min_round_trip()
     }
 
     /// Purges messages. Their delivery reports follow as failures.

@@ -16,9 +16,6 @@ use super::window::Window;
 use crate::base::runbook;
 use crate::kafka::{ClientError, NotWritten};
 
-/// The max number of in-flight messages: enough to fill librdkafka's batches, and little memory.
-const MAX_IN_FLIGHT_MESSAGES: usize = 10_000;
-
 /// librdkafka's `batch.size`, which no batch exceeds.
 const BATCH_BYTES: usize = 1_000_000;
 
@@ -63,7 +60,7 @@ struct ByteLimit {
 impl Batches {
     /// Returns true if more messages may be produced.
     pub(super) fn has_capacity(&self, window: &Window) -> bool {
-        self.messages < MAX_IN_FLIGHT_MESSAGES && window.admits(self.bytes)
+        self.messages < window.max_messages() && window.admits(self.bytes)
     }
 
     pub(super) fn in_flight_bytes(&self) -> usize {

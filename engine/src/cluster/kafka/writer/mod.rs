@@ -19,7 +19,7 @@
 //! - `job`: the messages of one record, until the last delivery report; `outcomes`: what happens when a job ends
 //! - `queues`: waiting jobs; `lanes`: the order of each lane's outputs
 //! - `purge`: the messages of partitions that move; `overdue`: late messages; `topic_ids`: recreated topics
-//! - `window`: the limit on in-flight bytes, which adapts to a broker's quota
+//! - `window`: the limits on in-flight messages and bytes, which adapt to a broker's distance and quota
 //!
 //! The rest is shared with transactions (`commits/transactions/`):
 //!
@@ -223,6 +223,7 @@ impl Writer {
             let is_throttled = until.is_some_and(|until| until.elapsed() < THROTTLE_GRACE);
             let in_flight = self.batches.in_flight_bytes();
             self.window.update(in_flight, is_throttled, Instant::now());
+            self.window.set_round_trip(self.producers.min_round_trip());
             let timeout = if self.batches.is_empty() {
                 Duration::ZERO
             } else {

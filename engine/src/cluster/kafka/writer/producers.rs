@@ -301,6 +301,12 @@ impl Producers {
         current.max(self.throttled_until)
     }
 
+    /// See [`Producer::min_round_trip`].
+    pub(crate) fn min_round_trip(&self) -> Duration {
+        let current = self.current.as_ref();
+        current.map_or(Duration::ZERO, Producer::min_round_trip)
+    }
+
     /// See [`Producer::has_lost_coordinator`].
     pub(crate) fn has_lost_coordinator(&self) -> bool {
         self.current

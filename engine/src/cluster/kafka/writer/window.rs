@@ -1,4 +1,4 @@
-//! The limit on in-flight bytes, which keeps a throttled producer from queueing more than it can send.
+//! The limits on in-flight messages and bytes. That on bytes keeps a throttled producer from queueing more than it can send.
 //!
 //! A message that outlasts `message.timeout.ms` is resent, and becomes a duplicate if its request was already on the
 //! wire. Under a quota, a long queue makes nearly every batch time out that way. A broker announces throttling only
@@ -13,12 +13,22 @@ const MIN_BYTES: usize = 64 << 10;
 /// The largest window: enough to fill librdkafka's batches, and little memory.
 const MAX_BYTES: usize = 8 << 20;
 
+/// The max number of in-flight messages to a nearby broker. More would only fall out of the CPU's cache.
+const MAX_MESSAGES_NEARBY: usize = 10_000;
+
+/// The same for a distant broker, where it limits the rate: each partition's next batch waits for a round trip.
+const MAX_MESSAGES_DISTANT: usize = 50_000;
+
+/// The round trip from which a broker counts as distant.
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(5);
+
 /// The interval between two time-based adjustments of the window.
 const ADJUST_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(super) struct Window {
     bytes: usize,
+    max_messages: usize,
     /// The max in-flight bytes of this period.
     peak_in_flight: usize,
     is_throttled: bool,
@@ -31,6 +41,7 @@ impl Window {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             bytes: MIN_BYTES,
+            max_messages: MAX_MESSAGES_NEARBY,
             peak_in_flight: 0,
             is_throttled: false,
             has_acks: false,
@@ -41,6 +52,20 @@ impl Window {
     /// Returns true if another message may be sent, whatever its size.
     pub(super) fn admits(&self, in_flight: usize) -> bool {
         in_flight < self.bytes
+    }
+
+    /// Returns the max number of in-flight messages.
+    pub(super) fn max_messages(&self) -> usize {
+        self.max_messages
+    }
+
+    /// Sets the network's round trip to the nearest broker.
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.max_messages = if round_trip >= DISTANT_ROUND_TRIP {
+            MAX_MESSAGES_DISTANT
+        } else {
+            MAX_MESSAGES_NEARBY
+        };
     }
 
     /// Grows the window by half of the acknowledged bytes. A broker allows a burst of about ten seconds' quota before
@@ -103,6 +128,15 @@ mod tests {
             window.acknowledged(MAX_BYTES);
         }
         assert_eq!(window.bytes, MIN_BYTES);
+    }
+
+    #[test]
+    fn message_limit_follows_the_round_trip() {
+        let mut window = Window::new(Instant::now());
+        for (micros, messages) in [(0, 10_000), (5_000, 50_000), (4_900, 10_000)] {
+            window.set_round_trip(Duration::from_micros(micros));
+            assert_eq!(window.max_messages(), messages, "{micros} µs");
+        }
     }
 
     #[test]
