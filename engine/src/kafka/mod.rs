@@ -81,8 +81,9 @@ pub use config::{ConfigError, certificates};
 pub(crate) use config::{FETCH_WAIT, VARIABLE, has_variable, shorten_fetch_wait};
 pub(crate) use config::{
     OffsetResetPolicy, Prefetch, Prepared, check_brokers, check_builder_property,
-    checked_properties, configured_duration, fetch_bytes, max_poll_interval, may_create_topics,
-    pipelined_config, prepare, reader_config, topic_refresh, transaction_timeout,
+    checked_properties, configured_duration, fetch_bytes, has_no_linger, max_poll_interval,
+    may_create_topics, pipelined_config, prepare, reader_config, topic_refresh,
+    transaction_timeout,
 };
 pub(crate) use errors::CommitCode;
 pub use errors::{ClientError, DeniedWhat, ErrorCode};
@@ -97,7 +98,9 @@ pub(crate) use native::rotate_credentials;
 pub(crate) use native::{Description, NativeRecord, OffsetSpec, Outgoing, PurgeScope, RawHeader};
 pub(crate) use native::{Failure as NativeFailure, MockCluster};
 pub use native::{MemberAssignment, Rights, crc32_partition_of, partition_of};
-pub(crate) use producer::{DeliveryReport, NotWritten, OutputEnds, Producer, ProducerTokens};
+pub(crate) use producer::{
+    DeliveryReport, NotWritten, OutputEnds, Producer, ProducerTokens, ProducerWaker,
+};
 pub(crate) use record::{PartitionToken, RecordParts, Timestamp};
 pub(crate) use responses::ResponseTotals;
 pub(crate) use scan::{Polled, Scan};

@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -361,6 +361,29 @@ fn batch_context(batch: &BatchReport) -> BatchContext {
         [_] => BatchContext::None,
         _ if named => BatchContext::Named,
         _ => BatchContext::Unnamed,
+    }
+}
+
+/// Ends a thread's wait for delivery reports, whichever producer that thread has at the moment.
+#[derive(Clone, Default)]
+pub(crate) struct ProducerWaker(Arc<Mutex<Weak<NativeProducer>>>);
+
+impl ProducerWaker {
+    pub(crate) fn attach(&self, producer: &Producer) {
+        let mut native = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *native = Arc::downgrade(&producer.native);
+    }
+
+    /// Call it before the producer is closed. It waits for a concurrent wake, which would keep the producer alive.
+    pub(crate) fn detach(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Weak::new();
+    }
+
+    pub(crate) fn wake(&self) {
+        let native = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(native) = native.upgrade() {
+            native.wake();
+        }
     }
 }
 

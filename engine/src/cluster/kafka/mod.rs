@@ -63,8 +63,9 @@ use crate::cluster::{Cluster, Response};
 use crate::config::resolved::Settings;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord, Source,
-    SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime, transaction_timeout,
+    ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord, ProducerWaker,
+    Source, SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime,
+    transaction_timeout,
 };
 
 /// A Kafka cluster. Its threads run until this is dropped, so every job sent to them is received unless a thread
@@ -78,6 +79,7 @@ pub(crate) struct KafkaCluster {
     causal_queries: Option<Sender<CausalQuery>>,
     commits: Commits,
     writes: Sender<Vec<Job>>,
+    writer_waker: Option<ProducerWaker>,
     sends: LazyThread<SendJob>,
     catch_up: LazyThread<Box<Read>>,
     barriers: LazyThread<Box<Barrier>>,
@@ -142,7 +144,7 @@ impl KafkaThreads<'_> {
         crate::kafka::shorten_fetch_wait(&mut client);
         let scans = log_readers(client);
         let causal_queries = self.start_causal(token_source.clone(), scans)?;
-        let writes = self.start_writer()?;
+        let (writes, writer_waker) = self.start_writer()?;
         let (producer_config, producer_tokens) = self.settings.producer_login();
         let sends = Sends::new(
             Producers::new(
@@ -179,6 +181,7 @@ impl KafkaThreads<'_> {
             causal_queries,
             commits,
             writes,
+            writer_waker,
             sends: LazyThread::new("keyway-send", panics.clone(), move |jobs| sends.run(jobs)),
             barriers: LazyThread::new("keyway-barrier", panics.clone(), move |jobs| {
                 barriers.run(jobs);
@@ -297,7 +300,7 @@ impl KafkaThreads<'_> {
     }
 
     /// Starts the thread that sends outputs and writes dead letters.
-    fn start_writer(&self) -> Result<Sender<Vec<Job>>, StartError> {
+    fn start_writer(&self) -> Result<(Sender<Vec<Job>>, Option<ProducerWaker>), StartError> {
         let settings = self.settings;
         let (config, tokens) = settings.producer_login();
         let writer = Writer::new(
@@ -317,7 +320,9 @@ impl KafkaThreads<'_> {
             // Create the producer lazily, since handlers may never return an output.
             writer
         };
-        self.start_thread("keyway-writer", move |jobs| writer.run(jobs))
+        let waker = writer.waker();
+        let jobs = self.start_thread("keyway-writer", move |jobs| writer.run(jobs))?;
+        Ok((jobs, waker))
     }
 }
 
@@ -456,6 +461,9 @@ impl Cluster for KafkaCluster {
 
     fn write(&mut self, jobs: Vec<Job>) {
         let _ = self.writes.send(jobs);
+        if let Some(waker) = &self.writer_waker {
+            waker.wake();
+        }
     }
 
     fn send_standalone(&mut self, job: SendJob) {

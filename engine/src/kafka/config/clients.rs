@@ -370,6 +370,11 @@ pub(in crate::kafka) fn producer_config(member: &ClientConfig) -> ClientConfig {
     config
 }
 
+/// Returns true if the application has set `linger.ms=0`.
+pub(crate) fn has_no_linger(member: &ClientConfig) -> bool {
+    numeric_property(member, LINGER) == Some(0.0)
+}
+
 /// The default transaction timeout.
 ///
 /// If a member crashes during a transaction, the next owner of its partitions waits this long, and up to 10 s more: brokers

@@ -250,6 +250,14 @@ impl NativeProducer {
         true
     }
 
+    /// Ends the current wait of [`next`](Self::next), or else its next one.
+    pub(crate) fn wake(&self) {
+        if let Some(queue) = &self.queue {
+            // SAFETY: a live queue.
+            unsafe { sys::rd_kafka_queue_yield(queue.0.as_ptr()) };
+        }
+    }
+
     /// Takes the throttled responses that [`next`](Self::next) has come across.
     pub(crate) fn take_throttles(&self) -> Vec<Throttled> {
         self.callbacks.take_throttles()

@@ -75,7 +75,8 @@ use crate::api::record::Message;
 use crate::base::replies::Replies;
 use crate::cluster::owned::OwnedPartitions;
 use crate::kafka::{
-    ClientError, DeliveryReport, NotWritten, TokenProvider, pipelined_config, prefetch_value,
+    ClientError, DeliveryReport, NotWritten, ProducerWaker, TokenProvider, has_no_linger,
+    pipelined_config, prefetch_value,
 };
 
 /// The max wait for delivery reports before checking for new jobs.
@@ -126,6 +127,8 @@ struct InFlight {
 /// The writer's thread.
 pub(crate) struct Writer {
     producers: Producers,
+    /// True if keys wait for their outputs, and librdkafka sends those at once.
+    sends_at_once: bool,
     owned: Arc<OwnedPartitions>,
     shared: Arc<Shared>,
     observer: Option<Arc<dyn Observer>>,
@@ -171,6 +174,7 @@ impl Writer {
             (config, None)
         };
         Self {
+            sends_at_once: !shared.pipelines_outputs() && has_no_linger(&config),
             producers: Producers::new(ProducerKind::Plain, config, provider, runtime),
             owned,
             lanes: SendLanes::new(shared.pipelines_outputs()),
@@ -199,6 +203,12 @@ impl Writer {
     pub(crate) fn watching_topic_ids(mut self, source: TopicIdSource) -> Self {
         self.producers = self.producers.watching_topic_ids(source);
         self
+    }
+
+    /// Returns the handle to wake the thread with for each new job, if jobs must not wait for [`REPORT_POLL_INTERVAL`].
+    /// With a linger, waking only makes the batches smaller.
+    pub(crate) fn waker(&self) -> Option<ProducerWaker> {
+        self.sends_at_once.then(|| self.producers.waker())
     }
 
     /// Creates the producer eagerly, so that the first dead letter does not wait for it.

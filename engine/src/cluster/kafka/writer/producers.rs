@@ -11,8 +11,8 @@ use crate::base::runbook;
 use crate::config::resolved::Partitioners;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    ClientError, DeliveryReport, OutputEnds, Producer, PurgeScope, StepError, TokenProvider,
-    client_thread,
+    ClientError, DeliveryReport, OutputEnds, Producer, ProducerWaker, PurgeScope, StepError,
+    TokenProvider, client_thread,
 };
 
 /// The max backoff before a producer is replaced.
@@ -47,6 +47,7 @@ pub(crate) struct Producers {
     topic_ids: Option<OutputTopicIds>,
     /// `None` before the first message, and after a producer was discarded.
     current: Option<Producer>,
+    waker: ProducerWaker,
     backoff: ReplaceBackoff,
     /// The end of the latest throttle time of a discarded producer. Its replacement has the same quota.
     throttled_until: Option<Instant>,
@@ -90,6 +91,7 @@ impl Producers {
             partitioners: Partitioners::new(),
             topic_ids: None,
             current: None,
+            waker: ProducerWaker::default(),
             backoff: ReplaceBackoff::default(),
             throttled_until: None,
         }
@@ -238,6 +240,7 @@ impl Producers {
                 producer.inspect_err(|error| self.backoff.record_discard(Some(error.clone())))?;
             self.backoff.created_at = Some(Instant::now());
             self.attach_token_provider(&mut producer);
+            self.waker.attach(&producer);
             self.current = Some(producer);
         }
         self.current.as_ref().ok_or(ClientError::Closed)
@@ -264,6 +267,11 @@ impl Producers {
             ids.poll();
         }
         reports
+    }
+
+    /// Returns a handle that ends the wait in [`Producers::poll`].
+    pub(super) fn waker(&self) -> ProducerWaker {
+        self.waker.clone()
     }
 
     /// Checks in the background whether the topic of a late message was recreated.
@@ -337,6 +345,7 @@ impl Producers {
 
     /// Closes the producer and discards its unsent messages. Blocks until librdkafka has shut down.
     pub(crate) fn close_current(&mut self) {
+        self.waker.detach();
         if let Some(producer) = self.current.take() {
             producer.close();
         }
@@ -361,6 +370,7 @@ impl Producers {
         if let Some(ids) = &mut self.topic_ids {
             ids.on_producer_discarded();
         }
+        self.waker.detach();
         if let Some(producer) = self.current.take() {
             let closer = std::thread::Builder::new().name("keyway-closer".to_owned());
             if let Err(error) = closer.spawn(client_thread(|| producer.close())) {
