@@ -112,7 +112,7 @@ pub(crate) use source::{FetchStats, Source, SourceConfig, SourceEvent, Start, St
 pub(crate) use tls::watch_inlined_file;
 pub use token::OauthToken;
 pub(crate) use token::{TokenProvider, token_provider};
-pub(crate) use transactions::{StepError, TransactionMember};
+pub(crate) use transactions::{OffsetsFailure, StepError, TransactionMember};
 
 /// Returns a property's value for logging, with secrets redacted.
 pub(crate) fn redacted_property(config: &rdkafka::ClientConfig, property: &str) -> Option<String> {

@@ -1,7 +1,7 @@
 //! The steps of a producer's transaction. Each one succeeds, fails, or has an unknown outcome.
 //!
 //! ```text
-//!      init ----> begin --> messages, all reported --> offsets --> commit --> begin ..
+//!      init ----> begin --> messages ----------------> offsets --> commit --> begin ..
 //!       ^                        |                        |          |
 //!       |                        '------- abort ----------'          | outcome unknown
 //!       '---------------- another producer of the same id -----------'
@@ -10,6 +10,7 @@
 //! Each step runs on a helper thread while the caller polls the producer. A step may need a token, or wait until
 //! delivery reports are polled.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ use super::admin::AdminClient;
 use super::errors::{ClientError, CommitCode, ErrorCode};
 use super::group::{CommitOffset, GroupClient, NotSent, joined, list_with};
 use super::native::{Failure, GroupMetadata, NativeProducer, StepFailure};
-use super::producer::Producer;
+use super::producer::{DeliveryReport, Producer};
 
 /// How often the producer is polled during a step. An abort waits until the reports of purged messages are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -98,9 +99,45 @@ impl StepError {
         code.is_some_and(|code| CommitCode::is_in_doubt(code.number))
     }
 
+    /// Returns true if the step may still succeed, since it is hung or in doubt.
+    pub(crate) fn may_take_effect(&self) -> bool {
+        self.is_hung() || self.is_in_doubt()
+    }
+
     /// Returns true if the coordinator does not know one of the topics. It does not say which.
     pub(crate) fn is_missing_topic(&self) -> bool {
         self.error.code().is_some_and(ErrorCode::is_missing_topic)
+    }
+}
+
+/// A failure to send offsets, whose cause may be a message: once one has failed, librdkafka fails each step with its error.
+#[derive(Debug)]
+pub(crate) struct OffsetsFailure {
+    pub(crate) error: StepError,
+    /// The offsets of the request that failed, if one did.
+    request: Option<Range<usize>>,
+}
+
+impl From<StepError> for OffsetsFailure {
+    fn from(error: StepError) -> Self {
+        let request = None;
+        Self { error, request }
+    }
+}
+
+impl OffsetsFailure {
+    /// Attributes the failure to these offsets, which lowers the size of the next requests if that may be the cause.
+    pub(crate) fn attribute_to(
+        self,
+        offsets: &[CommitOffset<'_>],
+        group: &GroupClient,
+    ) -> StepError {
+        let Self { mut error, request } = self;
+        let rejected = request.zip(error.error.code());
+        if rejected.is_some_and(|(request, code)| group.is_too_large(&offsets[request], code)) {
+            error.kind = StepErrorKind::RequestTooLarge;
+        }
+        error
     }
 }
 
@@ -180,6 +217,11 @@ impl Producer {
         self.native.has_lost_coordinator()
     }
 
+    /// Returns how often librdkafka has backed off and retried adding offsets to a transaction.
+    pub(crate) fn offsets_retries(&self) -> u64 {
+        self.native.offsets_retries()
+    }
+
     /// Begins a transaction.
     ///
     /// # Errors
@@ -202,25 +244,38 @@ impl Producer {
         member: TransactionMember,
         timeout: Duration,
     ) -> Result<(), StepError> {
+        let sent = self.send_offsets_with_reports(offsets, group, member, timeout, &mut Vec::new());
+        sent.map_err(|failure| failure.attribute_to(offsets, group))
+    }
+
+    /// Like [`Producer::send_offsets`], while messages are in flight. Appends their delivery reports to `reports`.
+    pub(crate) fn send_offsets_with_reports(
+        &self,
+        offsets: &[CommitOffset<'_>],
+        group: &GroupClient,
+        member: TransactionMember,
+        timeout: Duration,
+        reports: &mut Vec<DeliveryReport>,
+    ) -> Result<(), OffsetsFailure> {
         let step = "offsets";
         if self.has_lost_coordinator() {
             let failure = Failure {
                 code: Rd::RD_KAFKA_RESP_ERR__TRANSPORT as i32,
                 text: "lost the connection to the group coordinator".to_owned(),
             };
-            return Err(StepError::of(step, failure));
+            return Err(StepError::of(step, failure).into());
         }
         let (mut requests, mut lists) = (Vec::new(), Vec::new());
         let mut rest = offsets;
         while !rest.is_empty() {
             let (request, tail) = rest.split_at(group.count_fitting(rest));
             lists.push(list_with(request).map_err(|failure| StepError::of(step, failure))?);
-            requests.push(request);
+            requests.push(offsets.len() - rest.len()..offsets.len() - tail.len());
             rest = tail;
         }
         // librdkafka (2.12.1) waits for the coordinator's response without a timeout. If the broker leaves the cluster
         // meanwhile, the call never returns.
-        let sent = self.run_on_thread(step, timeout, move |native, deadline| {
+        let sent = self.run_on_thread(step, timeout, reports, move |native, deadline| {
             let mut sent = lists.iter().enumerate().map(|(at, list)| {
                 let sent = native.send_offsets(list, &member.0, remaining(deadline));
                 sent.map_err(|failed| (at, failed.failure))
@@ -228,16 +283,9 @@ impl Producer {
             sent.find(Result::is_err).unwrap_or(Ok(()))
         })?;
         // Not retried here: librdkafka itself has retried until the timeout.
-        sent.map_err(|(at, failure)| {
-            let is_too_large = group.is_too_large(requests[at], &ErrorCode::of(failure.code));
-            StepError {
-                kind: if is_too_large {
-                    StepErrorKind::RequestTooLarge
-                } else {
-                    StepErrorKind::Client
-                },
-                ..StepError::of(step, failure)
-            }
+        sent.map_err(|(at, failure)| OffsetsFailure {
+            error: StepError::of(step, failure),
+            request: Some(requests[at].clone()),
         })?;
         group.record_accepted();
         Ok(())
@@ -268,7 +316,9 @@ impl Producer {
         within: Duration,
         call: impl Fn(&NativeProducer, Duration) -> Result<(), StepFailure> + Send + 'static,
     ) -> Result<(), StepError> {
-        let outcome = self.run_on_thread(what, within, move |native, deadline| {
+        // Any delivery reports belong to messages that an abort has purged.
+        let purged = &mut Vec::new();
+        let outcome = self.run_on_thread(what, within, purged, move |native, deadline| {
             loop {
                 match call(native, remaining(deadline).max(MIN_STEP_TIMEOUT)) {
                     Err(failed)
@@ -283,12 +333,13 @@ impl Producer {
         outcome.map_err(|failed| StepError::of(what, failed.failure))
     }
 
-    /// Calls librdkafka on another thread, and polls the producer meanwhile. If the call does not return, that thread keeps the
-    /// producer.
+    /// Calls librdkafka on another thread, and polls delivery reports into `reports` meanwhile. If the call does not return, that
+    /// thread keeps the producer.
     fn run_on_thread<T: Send + 'static>(
         &self,
         what: &'static str,
         within: Duration,
+        reports: &mut Vec<DeliveryReport>,
         call: impl FnOnce(&NativeProducer, Instant) -> T + Send + 'static,
     ) -> Result<T, StepError> {
         let (reply, response) = crossbeam_channel::bounded(1);
@@ -309,8 +360,7 @@ impl Producer {
             match response.recv_timeout(POLL_INTERVAL) {
                 Ok(result) => return Ok(result),
                 Err(RecvTimeoutError::Timeout) if Instant::now() < deadline + HUNG_AFTER => {
-                    // Discard the delivery reports, which belong to messages that an abort has purged.
-                    self.poll(Duration::ZERO);
+                    reports.extend(self.poll(Duration::ZERO));
                 }
                 Err(_) => return Err(StepError::hung(what)),
             }

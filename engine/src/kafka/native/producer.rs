@@ -267,6 +267,10 @@ impl NativeProducer {
         self.callbacks.coordinator.is_lost()
     }
 
+    pub(crate) fn offsets_retries(&self) -> u64 {
+        self.callbacks.coordinator.retries()
+    }
+
     pub(crate) fn min_round_trip(&self) -> Option<Duration> {
         self.callbacks.responses.min_round_trip()
     }

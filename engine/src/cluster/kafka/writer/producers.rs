@@ -252,8 +252,6 @@ impl Producers {
             return Vec::new();
         };
         let reports = producer.poll(timeout);
-        let is_written = |report: &DeliveryReport| report.result.is_ok();
-        self.backoff.has_written |= reports.iter().any(is_written);
         if let Some(ids) = &mut self.topic_ids {
             for written in producer.take_end_offsets().into_keys() {
                 ids.on_written(written.topic);
@@ -266,7 +264,13 @@ impl Producers {
             }
             ids.poll();
         }
+        self.record_reports(&reports);
         reports
+    }
+
+    /// Records delivery reports that were polled from the producer itself.
+    pub(crate) fn record_reports(&mut self, reports: &[DeliveryReport]) {
+        self.backoff.has_written |= reports.iter().any(|report| report.result.is_ok());
     }
 
     /// Returns a handle that ends the wait in [`Producers::poll`].

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use keyway_core::{CommitAnswer, CommitPlan};
 
+use super::produce::ProduceProgress;
 use super::staged::StagedWrites;
 use super::steps::NotInitialized;
 use super::{Jobs, RejectedRecord, Transactor};
@@ -33,6 +34,13 @@ pub(super) enum TransactionOutcome {
     },
     /// The outcome is unknown: the transaction may have been committed.
     InDoubt,
+}
+
+/// Why a transaction was ended before its commit.
+enum Unfilled {
+    /// A message has failed. Holds the result for all partitions.
+    Messages(CommitAnswer),
+    Offsets(StepError),
 }
 
 /// The result of a transaction for its partitions.
@@ -89,6 +97,7 @@ impl Transactor {
         rejections: &mut Vec<RejectedRecord>,
     ) -> TransactionOutcome {
         let all = |result: CommitAnswer| TransactionOutcome::Aborted(vec![result; parts.len()]);
+        let may_overlap = self.begin_overlap(writes);
         let planned = parts.iter().map(|part| &plan.partitions[part.index]);
         let assignments = Vec::from_iter(planned.map(|part| (part.slot, part.epoch)));
         let member = match self.initialize_as_owner(&assignments) {
@@ -103,16 +112,59 @@ impl Transactor {
         if let Err(error) = self.begin() {
             return all(self.classify_step_error(&error));
         }
-        self.state.began_at = Some(Instant::now());
-        if let Err(result) = self.write_all(writes, rejections) {
-            return all(result);
-        }
+        let began_at = Instant::now();
+        self.state.began_at = Some(began_at);
         let offsets: Vec<CommitOffset<'_>> = parts.iter().map(|part| part.offset.clone()).collect();
-        if let Err(error) = self.send_offsets(&offsets, member) {
-            return self.classify_offsets_error(&error, plan, parts);
+        match self.fill(writes, &offsets, member, may_overlap, rejections) {
+            Ok(()) => {}
+            Err(Unfilled::Messages(result)) => return all(result),
+            Err(Unfilled::Offsets(error)) => {
+                return self.classify_offsets_error(&error, plan, parts);
+            }
         }
         self.notify_dead_letters(writes);
-        self.commit()
+        let outcome = self.commit();
+        if matches!(outcome, TransactionOutcome::Committed) {
+            let overlap = &mut self.state.overlap;
+            overlap.record_commit(began_at.elapsed(), self.transaction_timeout);
+        }
+        outcome
+    }
+
+    /// Adds the messages and the offsets to the open transaction, or ends it if either fails.
+    fn fill(
+        &mut self,
+        writes: &mut StagedWrites,
+        offsets: &[CommitOffset<'_>],
+        member: TransactionMember,
+        may_overlap: bool,
+        rejections: &mut Vec<RejectedRecord>,
+    ) -> Result<(), Unfilled> {
+        let mut progress = self.begin_writes(writes);
+        if !(may_overlap && progress.is_pending()) {
+            self.end_writes(&mut progress, writes);
+            self.abort_if_unwritten(progress, writes, rejections)?;
+            return self
+                .send_offsets(offsets, member)
+                .map_err(Unfilled::Offsets);
+        }
+        let sent = self.send_offsets_early(offsets, member, &mut progress);
+        self.end_writes(&mut progress, writes);
+        let Err(failure) = sent else {
+            return self.abort_if_unwritten(progress, writes, rejections);
+        };
+        if failure.error.may_take_effect() {
+            self.end_after_error(&failure.error);
+        }
+        // Rejected offsets make librdkafka purge the messages, so only a message's own error comes first.
+        if progress.has_failed || !progress.rejected.is_empty() {
+            self.abort_if_unwritten(progress, writes, rejections)?;
+        } else {
+            self.abort_writes(&progress);
+        }
+        Err(Unfilled::Offsets(
+            failure.attribute_to(offsets, &self.group),
+        ))
     }
 
     /// Begins a transaction without messages and adds offsets to it. On success the transaction is left open.
@@ -161,19 +213,19 @@ impl Transactor {
         }
     }
 
-    /// Writes all messages. If any fails, aborts the transaction and returns the result for its partitions.
-    fn write_all(
+    /// Aborts the transaction if a message has failed.
+    fn abort_if_unwritten(
         &mut self,
+        progress: ProduceProgress,
         writes: &mut StagedWrites,
         rejections: &mut Vec<RejectedRecord>,
-    ) -> Result<(), CommitAnswer> {
-        let progress = self.write(writes);
+    ) -> Result<(), Unfilled> {
         if let Some((_, failure)) = progress.rejected.first() {
             self.state.failure = Some(failure.error.clone());
             self.abort_writes(&progress);
             rejections.extend(self.mark_rejected(writes, progress.first, progress.rejected));
             count_rejection("outputs");
-            return Err(CommitAnswer::Repeat);
+            return Err(Unfilled::Messages(CommitAnswer::Repeat));
         }
         // Checked after rejections: one rejected message makes librdkafka purge the others, and their records must not
         // be blamed for that.
@@ -186,7 +238,8 @@ impl Transactor {
             let alone = alone.into_iter().collect();
             rejections.extend(self.mark_rejected(writes, progress.first, alone));
         }
-        Err(self.classify_step_error(&StepError::client("outputs", error)))
+        let error = StepError::client("outputs", error);
+        Err(Unfilled::Messages(self.classify_step_error(&error)))
     }
 
     fn commit(&mut self) -> TransactionOutcome {

@@ -14,6 +14,7 @@
 //! - `attempt`: one transaction; `steps`: producer initialization and aborts; `in_doubt`: a commit with an unknown
 //!   outcome
 //! - `staged`: the outputs and dead letters; `produce`: sending them to the broker
+//! - `overlap`: offsets that don't wait for the messages' reports
 //! - `rejected_offsets`: which partition a rejection is about, and how much metadata the broker accepts
 //! - `speed`: transactions that take too long
 //! - `id_migration`: the transactional id of earlier releases
@@ -21,6 +22,7 @@
 mod attempt;
 mod id_migration;
 mod in_doubt;
+mod overlap;
 mod produce;
 mod rejected_offsets;
 mod speed;
@@ -38,6 +40,7 @@ use keyway_core::{
 };
 
 use self::attempt::TransactionPartition;
+use self::overlap::Overlap;
 use self::staged::StagedWrites;
 pub(crate) use self::staged::{dead_letter_record, in_writing_order, reject_staged};
 use super::{CommitBuilder, CommitWork, KeepAliveJob, ReadBack, classify};
@@ -148,6 +151,7 @@ pub(crate) struct TransactorState {
     ends: OutputEnds,
     /// When the current transaction began.
     began_at: Option<Instant>,
+    overlap: Overlap,
     /// Why the latest transaction failed, if known.
     failure: Option<ClientError>,
     /// True if the latest transaction timed out, and the leaders of its topics then responded.

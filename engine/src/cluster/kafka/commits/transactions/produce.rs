@@ -34,6 +34,8 @@ pub(super) struct ProduceProgress {
     pub(super) rejected: Vec<(u64, NotWritten)>,
     /// Why the transaction can't be committed, if no record is the cause.
     pub(super) abort_error: Option<ClientError>,
+    /// True once a message has failed for another reason than a purge, which only follows another error.
+    pub(super) has_failed: bool,
     /// True once a batch has failed, after which librdkafka sends nothing more before the abort.
     is_halted: bool,
     /// The deadline for the delivery reports.
@@ -41,14 +43,15 @@ pub(super) struct ProduceProgress {
 }
 
 impl Transactor {
-    /// Produces the records' messages, in order within each lane, and waits for every delivery report.
-    pub(super) fn write(&mut self, writes: &mut StagedWrites) -> ProduceProgress {
+    /// Produces the records' messages, in order within each lane. [`Self::end_writes`] must follow.
+    pub(super) fn begin_writes(&mut self, writes: &mut StagedWrites) -> ProduceProgress {
         let mut progress = ProduceProgress {
             first: self.state.last_sequence + 1,
             in_flight: 0,
             unacknowledged: 0,
             rejected: Vec::new(),
             abort_error: None,
+            has_failed: false,
             is_halted: false,
             deadline: Instant::now(),
         };
@@ -62,11 +65,21 @@ impl Transactor {
         };
         self.reject_unauthorized(&mut progress, &suspects, writes);
         self.reject_missing(&mut progress, writes);
+        // Discards the end offsets of an aborted transaction.
+        self.producers.take_end_offsets();
+        self.state.batches.clear_in_flight(false);
         if progress.rejected.is_empty() {
             self.produce(&mut progress, writes);
         }
+        progress
+    }
+
+    /// Waits for every delivery report.
+    pub(super) fn end_writes(&mut self, progress: &mut ProduceProgress, writes: &StagedWrites) {
+        progress.wait_for_reports(&mut self.producers, &mut self.state.batches);
+        self.state.ends = self.producers.take_end_offsets();
         if progress.rejected.is_empty() && progress.abort_error.is_some() && self.is_denied() {
-            self.reject_unauthorized(&mut progress, &writes.topics(|_| true), writes);
+            self.reject_unauthorized(progress, &writes.topics(|_| true), writes);
         }
         let rejected = progress.rejected.iter().map(|(_, failure)| failure);
         let denied: BTreeMap<_, _> = rejected
@@ -76,14 +89,10 @@ impl Transactor {
         for (topic, error) in denied {
             self.shared.output_topics().mark_rejecting(topic, error);
         }
-        progress
     }
 
     fn produce(&mut self, progress: &mut ProduceProgress, writes: &mut StagedWrites) {
         progress.deadline = Instant::now() + self.transaction_timeout * 2;
-        self.state.batches.clear_in_flight(false);
-        // Discards the end offsets of an aborted transaction.
-        self.producers.take_end_offsets();
         let (origin, stamp) = (writes.origin().clone(), writes.stamp().clone());
         let mut records = Vec::from_iter(writes.records_mut()).into_iter();
         while let Some((staged, dead_letters)) = records.next() {
@@ -103,8 +112,6 @@ impl Transactor {
                 progress.poll_reports(&mut self.producers, &mut self.state.batches, Duration::ZERO);
             }
         }
-        progress.wait_for_reports(&mut self.producers, &mut self.state.batches);
-        self.state.ends = self.producers.take_end_offsets();
     }
 
     /// Passes the messages of the record with the latest sequence number to librdkafka.
@@ -258,6 +265,11 @@ impl Transactor {
 }
 
 impl ProduceProgress {
+    /// Returns true if messages await their delivery reports, and none has failed.
+    pub(super) fn is_pending(&self) -> bool {
+        self.in_flight > 0 && self.rejected.is_empty() && self.abort_error.is_none()
+    }
+
     /// Rejects the records that write to one of these topics.
     fn reject_writes_to(
         &mut self,
@@ -299,7 +311,11 @@ impl ProduceProgress {
         batches: &mut Batches,
         timeout: Duration,
     ) {
-        for DeliveryReport { number, result } in producers.poll(timeout) {
+        self.apply_reports(producers.poll(timeout), batches);
+    }
+
+    pub(super) fn apply_reports(&mut self, reports: Vec<DeliveryReport>, batches: &mut Batches) {
+        for DeliveryReport { number, result } in reports {
             // Ignores a late report from an earlier transaction.
             if number < self.first {
                 continue;
@@ -317,6 +333,7 @@ impl ProduceProgress {
 
     fn record_failure(&mut self, number: u64, failure: NotWritten, batches: &mut Batches) {
         batches.record_delivery_failure(&failure.topic, &failure);
+        self.has_failed |= !failure.is_purged();
         if failure.is_message_error() {
             self.rejected.push((number, failure));
         } else {

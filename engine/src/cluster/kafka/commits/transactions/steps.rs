@@ -82,7 +82,7 @@ impl Transactor {
 
     /// Ends a transaction whose offsets failed with this error.
     pub(super) fn end_after_error(&mut self, error: &StepError) {
-        if error.is_hung() || error.is_in_doubt() {
+        if error.may_take_effect() {
             // Offsets that arrive late would overwrite those of this producer's next transaction. A new producer has a
             // new epoch, so its transactions are safe.
             self.discard_producer();
@@ -97,6 +97,10 @@ impl Transactor {
     /// A broker may have stored the others. librdkafka (2.16.0) reuses their sequence numbers under the same epoch, so
     /// the broker would acknowledge the next batch as a duplicate, and store nothing.
     pub(super) fn abort_writes(&mut self, progress: &ProduceProgress) {
+        if !self.state.is_initialized {
+            // The producer was already discarded, and its successor ends the transaction.
+            return;
+        }
         self.abort();
         if progress.unacknowledged == 0 {
             return;
