@@ -191,7 +191,7 @@ impl Writer {
             scanned_for_overdue_at: Instant::now(),
             queues: Queues::default(),
             batches: Batches::default(),
-            window: Window::new(Instant::now()),
+            window: Window::new(overdue_after.is_none(), Instant::now()),
             topics: FailingTopics::default(),
             topic_refreshed_at: None,
             recovered: Vec::new(),

@@ -17,6 +17,8 @@ const MAX_BYTES: usize = 8 << 20;
 const MAX_MESSAGES_NEARBY: usize = 10_000;
 
 /// The same for a distant broker, where it limits the rate: each partition's next batch waits for a round trip.
+///
+/// Only for messages without a timeout. A new quota throttles for as long as those in flight take, so more would time out.
 const MAX_MESSAGES_DISTANT: usize = 50_000;
 
 /// The round trip from which a broker counts as distant.
@@ -29,6 +31,7 @@ const ADJUST_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Window {
     bytes: usize,
     max_messages: usize,
+    has_message_timeout: bool,
     /// The max in-flight bytes of this period.
     peak_in_flight: usize,
     is_throttled: bool,
@@ -38,10 +41,11 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(super) fn new(has_message_timeout: bool, now: Instant) -> Self {
         Self {
             bytes: MIN_BYTES,
             max_messages: MAX_MESSAGES_NEARBY,
+            has_message_timeout,
             peak_in_flight: 0,
             is_throttled: false,
             has_acks: false,
@@ -61,7 +65,7 @@ impl Window {
 
     /// Sets the network's round trip to the nearest broker.
     pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
-        self.max_messages = if round_trip >= DISTANT_ROUND_TRIP {
+        self.max_messages = if round_trip >= DISTANT_ROUND_TRIP && !self.has_message_timeout {
             MAX_MESSAGES_DISTANT
         } else {
             MAX_MESSAGES_NEARBY
@@ -107,7 +111,7 @@ mod tests {
     /// Returns a window grown to its max size, and the start of its period.
     fn max_size_window() -> (Window, Instant) {
         let now = Instant::now();
-        let mut window = Window::new(now);
+        let mut window = Window::new(true, now);
         assert!(!window.admits(MIN_BYTES));
         for _ in 0..12 {
             window.update(window.bytes, false, now);
@@ -132,11 +136,18 @@ mod tests {
 
     #[test]
     fn message_limit_follows_the_round_trip() {
-        let mut window = Window::new(Instant::now());
+        let mut window = Window::new(false, Instant::now());
         for (micros, messages) in [(0, 10_000), (5_000, 50_000), (4_900, 10_000)] {
             window.set_round_trip(Duration::from_micros(micros));
             assert_eq!(window.max_messages(), messages, "{micros} µs");
         }
+    }
+
+    #[test]
+    fn message_timeout_keeps_the_lower_limit() {
+        let mut window = Window::new(true, Instant::now());
+        window.set_round_trip(Duration::from_millis(40));
+        assert_eq!(window.max_messages(), 10_000);
     }
 
     #[test]
@@ -151,7 +162,7 @@ mod tests {
     #[test]
     fn stalled_messages_do_not_block_others() {
         let now = Instant::now();
-        let mut window = Window::new(now);
+        let mut window = Window::new(true, now);
         window.update(1 << 20, false, now + ADJUST_INTERVAL);
         assert!(window.admits(1 << 20));
     }
