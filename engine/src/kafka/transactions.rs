@@ -244,18 +244,19 @@ impl Producer {
         member: TransactionMember,
         timeout: Duration,
     ) -> Result<(), StepError> {
-        let sent = self.send_offsets_with_reports(offsets, group, member, timeout, &mut Vec::new());
+        let sent = self.send_offsets_with_reports(offsets, group, member, timeout, |_| None);
         sent.map_err(|failure| failure.attribute_to(offsets, group))
     }
 
-    /// Like [`Producer::send_offsets`], while messages are in flight. Appends their delivery reports to `reports`.
+    /// Like [`Producer::send_offsets`], while messages are in flight. `on_poll` gets their delivery reports, and may return an
+    /// earlier deadline.
     pub(crate) fn send_offsets_with_reports(
         &self,
         offsets: &[CommitOffset<'_>],
         group: &GroupClient,
         member: TransactionMember,
         timeout: Duration,
-        reports: &mut Vec<DeliveryReport>,
+        on_poll: impl FnMut(Vec<DeliveryReport>) -> Option<Instant>,
     ) -> Result<(), OffsetsFailure> {
         let step = "offsets";
         if self.has_lost_coordinator() {
@@ -275,7 +276,7 @@ impl Producer {
         }
         // librdkafka (2.12.1) waits for the coordinator's response without a timeout. If the broker leaves the cluster
         // meanwhile, the call never returns.
-        let sent = self.run_on_thread(step, timeout, reports, move |native, deadline| {
+        let sent = self.run_on_thread(step, timeout, on_poll, move |native, deadline| {
             let mut sent = lists.iter().enumerate().map(|(at, list)| {
                 let sent = native.send_offsets(list, &member.0, remaining(deadline));
                 sent.map_err(|failed| (at, failed.failure))
@@ -317,8 +318,8 @@ impl Producer {
         call: impl Fn(&NativeProducer, Duration) -> Result<(), StepFailure> + Send + 'static,
     ) -> Result<(), StepError> {
         // Any delivery reports belong to messages that an abort has purged.
-        let purged = &mut Vec::new();
-        let outcome = self.run_on_thread(what, within, purged, move |native, deadline| {
+        let discard = |_| None;
+        let outcome = self.run_on_thread(what, within, discard, move |native, deadline| {
             loop {
                 match call(native, remaining(deadline).max(MIN_STEP_TIMEOUT)) {
                     Err(failed)
@@ -333,18 +334,18 @@ impl Producer {
         outcome.map_err(|failed| StepError::of(what, failed.failure))
     }
 
-    /// Calls librdkafka on another thread, and polls delivery reports into `reports` meanwhile. If the call does not return, that
-    /// thread keeps the producer.
+    /// Calls librdkafka on another thread, and meanwhile passes delivery reports to `on_poll`, which may return an earlier
+    /// deadline. If the call does not return, that thread keeps the producer.
     fn run_on_thread<T: Send + 'static>(
         &self,
         what: &'static str,
         within: Duration,
-        reports: &mut Vec<DeliveryReport>,
+        mut on_poll: impl FnMut(Vec<DeliveryReport>) -> Option<Instant>,
         call: impl FnOnce(&NativeProducer, Instant) -> T + Send + 'static,
     ) -> Result<T, StepError> {
         let (reply, response) = crossbeam_channel::bounded(1);
         let native = Arc::clone(&self.native);
-        let deadline = Instant::now() + within;
+        let mut deadline = Instant::now() + within;
         let spawned = thread::Builder::new()
             .name("keyway-step".to_owned())
             .spawn(move || {
@@ -360,7 +361,9 @@ impl Producer {
             match response.recv_timeout(POLL_INTERVAL) {
                 Ok(result) => return Ok(result),
                 Err(RecvTimeoutError::Timeout) if Instant::now() < deadline + HUNG_AFTER => {
-                    reports.extend(self.poll(Duration::ZERO));
+                    if let Some(earlier) = on_poll(self.poll(Duration::ZERO)) {
+                        deadline = deadline.min(earlier);
+                    }
                 }
                 Err(_) => return Err(StepError::hung(what)),
             }

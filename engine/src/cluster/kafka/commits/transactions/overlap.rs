@@ -96,10 +96,15 @@ impl Transactor {
         let producer = self.producers.current();
         let producer = producer.map_err(|error| StepError::client("offsets", error))?;
         let (retries, mut reports) = (producer.offsets_retries(), Vec::new());
-        // The offsets may wait for as long as the messages that are ahead of them on a connection.
+        // The offsets may wait for as long as the messages that are ahead of them on a connection. From the last report on,
+        // they have the timeout of one request.
+        let on_poll = |polled| {
+            reports.extend(polled);
+            (reports.len() >= progress.in_flight).then(|| Instant::now() + self.timeout)
+        };
         let timeout = self.transaction_timeout;
         let sent =
-            producer.send_offsets_with_reports(offsets, &self.group, member, timeout, &mut reports);
+            producer.send_offsets_with_reports(offsets, &self.group, member, timeout, on_poll);
         if producer.offsets_retries() > retries {
             self.state.overlap.retried_at = Some(Instant::now());
         }

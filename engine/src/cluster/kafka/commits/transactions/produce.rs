@@ -27,7 +27,7 @@ pub(super) struct ProduceProgress {
     /// The sequence number of the first record. The others follow in the order of [`StagedWrites::records`].
     pub(super) first: u64,
     /// The number of messages without a delivery report.
-    in_flight: usize,
+    pub(super) in_flight: usize,
     /// The number of enqueued messages without a successful delivery report.
     pub(super) unacknowledged: usize,
     /// The records with a rejected message, by sequence number.
