@@ -24,10 +24,16 @@ impl Pipeline<'_> {
     fn hold_transaction(&self, proxy: &Proxy, api_key: i16) {
         // This read waits for the markers of the earlier transactions, which look open until then.
         assert_eq!(self.outputs().len(), BATCH);
+        let before = self.cluster.end_offsets(&self.out);
+        // In the part `overlap`, the offsets can be ahead of the outputs on a connection.
+        if matches!(api_key, ADD_OFFSETS_TO_TXN | TXN_OFFSET_COMMIT) {
+            proxy.allow_overtaking();
+        }
         proxy.hold(Some(api_key));
         self.produce_range(50, BATCH..2 * BATCH);
         wait::until("the held request", STEP_TIMEOUT, || {
-            proxy.has_held().then_some(())
+            let has_outputs = || self.cluster.end_offsets(&self.out) != before;
+            (proxy.has_held() && (api_key == PRODUCE || has_outputs())).then_some(())
         });
     }
 

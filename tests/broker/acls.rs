@@ -194,6 +194,7 @@ fn lenient_cluster() -> Cluster {
 
 /// One unauthorized topic fails the whole transaction, and librdkafka purges its messages without a reason. If that
 /// counted as a transient error, the transaction would be retried forever and no record would complete.
+// check: overlap
 #[test]
 fn unauthorized_output_fails_only_its_records() {
     let cluster = lenient_cluster();

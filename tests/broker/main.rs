@@ -6,6 +6,7 @@
 //! broker settings.
 
 // check: consumer-protocol
+// check: overlap
 mod aborts;
 mod acls;
 mod behaviour;
@@ -14,6 +15,7 @@ mod causal;
 mod causal_backlog;
 mod cluster_switch;
 mod codecs;
+// check: overlap
 mod commit_sizes;
 // check: consumer-protocol
 mod commits;
@@ -43,10 +45,12 @@ mod identity;
 mod idle;
 mod incidents;
 mod keep_alive;
+// check: overlap
 mod keyed_state;
 mod lag;
 mod leader_epochs;
 // check: consumer-protocol
+// check: overlap
 mod lease;
 mod ledger;
 mod log_gaps;
@@ -55,9 +59,12 @@ mod metadata_limit;
 mod metadata_loss;
 mod new_partitions;
 // check: consumer-protocol
+// check: overlap
 mod non_member;
 mod oauth;
 mod outputs;
+// check: consumer-protocol
+mod overlap;
 mod ownership;
 // check: consumer-protocol
 mod park;
@@ -65,6 +72,7 @@ mod partial_failure;
 mod passwords;
 mod patterns;
 // check: consumer-protocol
+// check: overlap
 mod producer_replacement;
 mod reader;
 mod replay_identity;
@@ -91,8 +99,10 @@ mod testcontainers_example;
 mod tls;
 mod topics;
 // check: consumer-protocol
+// check: overlap
 mod transactional_ids;
 // check: consumer-protocol
+// check: overlap
 mod transactions;
 mod truncation;
 mod unreachable_broker;

@@ -35,8 +35,10 @@ mod crash_points;
 mod deferred_keys;
 // check: consumer-protocol
 // check: soak
+// check: overlap
 mod exactly_once;
 mod fleet;
+// check: overlap
 mod folds;
 mod isolation;
 // check: consumer-protocol
@@ -46,6 +48,7 @@ mod kills;
 mod latest_wins;
 mod nodes;
 // check: consumer-protocol
+// check: overlap
 mod outages;
 mod paused;
 mod pipeline;

@@ -458,3 +458,25 @@ impl Throttling {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waker_ends_a_poll() {
+        // Without brokers there are no events.
+        let producer = Producer::open(&ClientConfig::new(), false).expect("a producer");
+        let (waker, (done, is_done)) = (ProducerWaker::default(), crossbeam_channel::bounded(1));
+        waker.attach(&producer);
+        thread::spawn(move || {
+            let reports = producer.poll(Duration::from_secs(3_600));
+            producer.close();
+            done.send(reports.len())
+        });
+        waker.wake();
+        assert_eq!(is_done.recv_timeout(Duration::from_secs(60)), Ok(0));
+        // Has no effect on a producer that is gone.
+        waker.wake();
+    }
+}

@@ -73,6 +73,7 @@ fn throttling_does_not_duplicate_outputs() {
     assert_eq!(written_under_quota(mode), RECORDS);
 }
 
+// check: overlap
 #[test]
 #[ignore = "brokers"]
 fn throttling_does_not_multiply_aborted_outputs() {
