@@ -47,7 +47,8 @@ impl Waiting {
         match reason {
             WaitReason::Writes if self.awaits_round_trips => {
                 "Each key waits a round trip to the broker for each record. It does not with `pipeline_outputs` \
-                 (--pipeline-outputs), or with transactions (--exactly-once)."
+                 (--pipeline-outputs), or with transactions (--exactly-once). With a single nearby broker, the property \
+                 `linger.ms=0` shortens the wait."
             }
             WaitReason::Writes if self.is_transaction_limited => {
                 "Transactions are at their size limit, a 32nd of the memory budget. With distant brokers, raise `memory_budget` \
