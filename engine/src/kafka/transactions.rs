@@ -113,14 +113,14 @@ impl StepError {
 /// A failure to send offsets, whose cause may be a message: once one has failed, librdkafka fails each step with its error.
 #[derive(Debug)]
 pub(crate) struct OffsetsFailure {
-    pub(crate) error: StepError,
+    pub(crate) error: Box<StepError>,
     /// The offsets of the request that failed, if one did.
     request: Option<Range<usize>>,
 }
 
 impl From<StepError> for OffsetsFailure {
     fn from(error: StepError) -> Self {
-        let request = None;
+        let (error, request) = (Box::new(error), None);
         Self { error, request }
     }
 }
@@ -137,7 +137,7 @@ impl OffsetsFailure {
         if rejected.is_some_and(|(request, code)| group.is_too_large(&offsets[request], code)) {
             error.kind = StepErrorKind::RequestTooLarge;
         }
-        error
+        *error
     }
 }
 
@@ -285,7 +285,7 @@ impl Producer {
         })?;
         // Not retried here: librdkafka itself has retried until the timeout.
         sent.map_err(|(at, failure)| OffsetsFailure {
-            error: StepError::of(step, failure),
+            error: Box::new(StepError::of(step, failure)),
             request: Some(requests[at].clone()),
         })?;
         group.record_accepted();

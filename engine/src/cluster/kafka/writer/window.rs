@@ -18,7 +18,8 @@ const MAX_MESSAGES_NEARBY: usize = 10_000;
 
 /// The same for a distant broker, where it limits the rate: each partition's next batch waits for a round trip.
 ///
-/// Only for messages without a timeout. A new quota throttles for as long as those in flight take, so more would time out.
+/// On a slow link, more messages only queue up, and are duplicated after a timeout or a revoke. So the limit rises only for
+/// messages without a timeout, and only to as many as were acknowledged in the last period.
 const MAX_MESSAGES_DISTANT: usize = 50_000;
 
 /// The round trip from which a broker counts as distant.
@@ -32,11 +33,12 @@ pub(super) struct Window {
     bytes: usize,
     max_messages: usize,
     has_message_timeout: bool,
+    is_distant: bool,
     /// The max in-flight bytes of this period.
     peak_in_flight: usize,
     is_throttled: bool,
-    /// True if a message was acknowledged in this period.
-    has_acks: bool,
+    /// The messages that were acknowledged in this period.
+    acks: usize,
     period_start: Instant,
 }
 
@@ -46,9 +48,10 @@ impl Window {
             bytes: MIN_BYTES,
             max_messages: MAX_MESSAGES_NEARBY,
             has_message_timeout,
+            is_distant: false,
             peak_in_flight: 0,
             is_throttled: false,
-            has_acks: false,
+            acks: 0,
             period_start: now,
         }
     }
@@ -65,17 +68,13 @@ impl Window {
 
     /// Sets the network's round trip to the nearest broker.
     pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
-        self.max_messages = if round_trip >= DISTANT_ROUND_TRIP && !self.has_message_timeout {
-            MAX_MESSAGES_DISTANT
-        } else {
-            MAX_MESSAGES_NEARBY
-        };
+        self.is_distant = round_trip >= DISTANT_ROUND_TRIP;
     }
 
     /// Grows the window by half of the acknowledged bytes. A broker allows a burst of about ten seconds' quota before
     /// it throttles, so about five seconds' worth are in flight when throttling begins.
     pub(super) fn acknowledged(&mut self, bytes: usize) {
-        self.has_acks = true;
+        self.acks += 1;
         if !self.is_throttled {
             self.resize(self.bytes.saturating_add(bytes.div_ceil(2)));
         }
@@ -88,7 +87,7 @@ impl Window {
         if now - self.period_start < ADJUST_INTERVAL {
             return;
         }
-        let is_stalled = !self.has_acks && !self.admits(in_flight);
+        let is_stalled = self.acks == 0 && !self.admits(in_flight);
         self.resize(match (is_throttled, is_stalled) {
             (true, _) => self.bytes / 2,
             // Messages to a missing topic or an offline partition must not block the others.
@@ -96,7 +95,12 @@ impl Window {
             // Shrink a window that was not fully used, since the quota was never tested at that size.
             (false, false) => self.bytes.min(self.peak_in_flight.saturating_mul(2)),
         });
-        (self.peak_in_flight, self.has_acks, self.period_start) = (0, false, now);
+        self.max_messages = if self.is_distant && !self.has_message_timeout {
+            self.acks.clamp(MAX_MESSAGES_NEARBY, MAX_MESSAGES_DISTANT)
+        } else {
+            MAX_MESSAGES_NEARBY
+        };
+        (self.peak_in_flight, self.acks, self.period_start) = (0, 0, now);
     }
 
     fn resize(&mut self, bytes: usize) {
@@ -134,20 +138,34 @@ mod tests {
         assert_eq!(window.bytes, MIN_BYTES);
     }
 
+    /// Returns the limit after a period with this round trip and this many acknowledgements.
+    fn limit_after(window: &mut Window, round_trip_micros: u64, acks: usize) -> usize {
+        window.set_round_trip(Duration::from_micros(round_trip_micros));
+        (0..acks).for_each(|_| window.acknowledged(100));
+        window.update(0, false, window.period_start + ADJUST_INTERVAL);
+        window.max_messages()
+    }
+
     #[test]
     fn message_limit_follows_the_round_trip() {
         let mut window = Window::new(false, Instant::now());
-        for (micros, messages) in [(0, 10_000), (5_000, 50_000), (4_900, 10_000)] {
-            window.set_round_trip(Duration::from_micros(micros));
-            assert_eq!(window.max_messages(), messages, "{micros} µs");
+        for (micros, limit) in [(0, 10_000), (5_000, 50_000), (4_900, 10_000)] {
+            assert_eq!(limit_after(&mut window, micros, 60_000), limit);
+        }
+    }
+
+    #[test]
+    fn slow_link_keeps_the_lower_limit() {
+        let mut window = Window::new(false, Instant::now());
+        for (acks, limit) in [(800, 10_000), (25_000, 25_000), (0, 10_000)] {
+            assert_eq!(limit_after(&mut window, 40_000, acks), limit);
         }
     }
 
     #[test]
     fn message_timeout_keeps_the_lower_limit() {
         let mut window = Window::new(true, Instant::now());
-        window.set_round_trip(Duration::from_millis(40));
-        assert_eq!(window.max_messages(), 10_000);
+        assert_eq!(limit_after(&mut window, 40_000, 60_000), 10_000);
     }
 
     #[test]

@@ -258,7 +258,7 @@ impl Transactor {
     }
 
     /// Returns at most half of the transaction timeout, leaving the other half for the commit or abort.
-    fn offsets_timeout(&self) -> Duration {
+    pub(super) fn offsets_timeout(&self) -> Duration {
         self.timeout.min(self.transaction_timeout / 2)
     }
 

@@ -92,15 +92,15 @@ impl Transactor {
         member: TransactionMember,
         progress: &mut ProduceProgress,
     ) -> Result<(), OffsetsFailure> {
-        let sent_at = self.shared.clock().now();
+        let (sent_at, request_timeout) = (self.shared.clock().now(), self.offsets_timeout());
         let producer = self.producers.current();
         let producer = producer.map_err(|error| StepError::client("offsets", error))?;
         let (retries, mut reports) = (producer.offsets_retries(), Vec::new());
         // The offsets may wait for as long as the messages that are ahead of them on a connection. From the last report on,
-        // they have the timeout of one request.
+        // they have their usual timeout.
         let on_poll = |polled| {
             reports.extend(polled);
-            (reports.len() >= progress.in_flight).then(|| Instant::now() + self.timeout)
+            (reports.len() >= progress.in_flight).then(|| Instant::now() + request_timeout)
         };
         let timeout = self.transaction_timeout;
         let sent =
