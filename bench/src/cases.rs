@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use self::causal::{causal_case, coordinator_cases, requests_case, two_members_case};
 use self::outputs::{
     backlog_case, distant_transactions_case, exactly_once_case, filter_case, fold_case,
-    output_cases, restore_case, sustained_transactions_case, transform_case,
+    output_cases, output_latency_case, produce_costs_case, replicated_transactions_case,
+    restore_case, sustained_transactions_case, transform_case, varied_output_cases,
 };
 use crate::contender::{Contender, Work};
 use crate::topics::{CauseKind, Load};
@@ -45,6 +46,10 @@ pub enum Section {
     LargeRecords,
     /// Outputs without transactions.
     AtLeastOnce,
+    /// The latency from an input's producer to its output's reader.
+    OutputLatency,
+    /// The requests and stored bytes of a steady flow of outputs.
+    ProduceCosts,
     /// Outputs in transactions.
     ExactlyOnce,
     /// Outputs in transactions, over ten seconds of commits.
@@ -76,8 +81,79 @@ pub struct Case {
     pub at_once: Option<u32>,
     /// The delay that a proxy adds to each request. With zero there is no proxy.
     pub round_trip: Duration,
+    /// What only a few cases set.
+    #[serde(default)]
+    pub setup: Setup,
     /// The contenders. The first is the baseline: the others' results are also reported as ratios to it.
     pub contenders: Vec<Contender>,
+}
+
+/// The unusual parts of a case.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Setup {
+    /// The brokers.
+    pub cluster: ClusterKind,
+    /// The partitions of the output topic, if they differ from [`PARTITIONS`](crate::topics::PARTITIONS).
+    pub output_partitions: Option<i32>,
+    /// Fewer records with the same keys, for the contenders whose keys wait for each acknowledgement.
+    pub short_load: Option<Load>,
+}
+
+/// The brokers of a case.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterKind {
+    /// The run's own broker.
+    #[default]
+    Shared,
+    /// A broker with TLS and SASL.
+    Tls,
+    /// Three brokers, each with a replica of every partition.
+    ThreeReplicas,
+}
+
+impl Case {
+    /// Returns the records that this contender reads.
+    pub fn load_for(&self, contender: Contender) -> Load {
+        let short = self.setup.short_load.filter(|_| contender.waits_for_acks());
+        short.unwrap_or(self.load)
+    }
+
+    /// Returns the seconds that are measured of a steady state; `None` if a run handles all records.
+    pub fn seconds(&self) -> Option<u64> {
+        match self.section {
+            Section::Sustained => Some(10),
+            // A saga's backlog would take minutes without lineages.
+            Section::Sagas | Section::Coordinator => Some(5),
+            Section::Java if !self.has_outputs() => Some(5),
+            // A library may need minutes for all records. With skewed keys, the end of the backlog decides.
+            Section::Libraries if !self.load.is_skewed() => Some(3),
+            _ => None,
+        }
+    }
+
+    /// Returns true if each contender has outputs.
+    pub fn has_outputs(&self) -> bool {
+        use Contender::{AtLeastOnce, Pipelined, Transactional};
+        let produces =
+            |it: &Contender| matches!(it.with_defaults(), AtLeastOnce | Pipelined | Transactional);
+        let is_output_section = matches!(
+            self.section,
+            Section::AtLeastOnce | Section::OutputLatency | Section::ProduceCosts
+        );
+        is_output_section || self.contenders.iter().any(produces)
+    }
+
+    /// Returns true if the producers' start is left out. It is timed where the first second is not typical for other reasons too:
+    /// while cold keys pass a hot one, and while distant transactions grow.
+    pub fn warms_up(&self) -> bool {
+        match self.section {
+            Section::AtLeastOnce => !self.load.is_skewed(),
+            Section::ExactlyOnce => self.round_trip.is_zero(),
+            Section::Stages => !matches!(self.load, Load::Changelog { .. }),
+            _ => false,
+        }
+    }
 }
 
 const FEW_KEYS: u64 = 10_000;
@@ -96,6 +172,7 @@ pub fn all(records: u64) -> Vec<Case> {
     let mut cases = vec![
         noop_case("nothing", 8, FEW_KEYS, records),
         noop_case("nothing-million-keys", 8, MANY_KEYS, records),
+        small_batches_case(records),
         many_partitions_case(records),
         spinning_case(5, records / 4),
         spinning_case(50, records / 40),
@@ -158,7 +235,11 @@ pub fn all(records: u64) -> Vec<Case> {
             .into_iter()
             .flat_map(|millis| output_cases(millis, records)),
     );
+    cases.extend(varied_output_cases(records));
     cases.extend([
+        output_latency_case(),
+        produce_costs_case(),
+        replicated_transactions_case(records),
         exactly_once_case(records * 2),
         backlog_case(records / 5),
         distant_transactions_case(records / 2),
@@ -169,12 +250,12 @@ pub fn all(records: u64) -> Vec<Case> {
         fold_case("stages-few-keys", 1_000, records / 5),
         restore_case(records),
         java_case(
-            noop_case("nothing", 8, FEW_KEYS, records / 5),
+            noop_case("nothing", 8, FEW_KEYS, records * 5),
             Contender::Java,
             Contender::Key,
         ),
         java_case(
-            waiting_case(1, 256, 8, records),
+            waiting_case(1, 256, 8, records * 24),
             Contender::Java,
             Contender::Key,
         ),
@@ -212,7 +293,17 @@ fn noop_case(name: &str, partitions: i32, keys: u64, records: u64) -> Case {
         work: Work::NoOp,
         at_once: None,
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: [&NOOP_CONTENDERS[..], &[Contender::PollSmallFetches]].concat(),
+    }
+}
+
+fn small_batches_case(records: u64) -> Case {
+    Case {
+        title: "8 partitions, 10,000 keys, in Java's batches of 16 KiB".to_owned(),
+        load: Load::SmallBatches { records },
+        contenders: vec![Contender::Poll, Contender::Key, Contender::PollSmallFetches],
+        ..noop_case("nothing-small-batches", 8, FEW_KEYS, records)
     }
 }
 
@@ -234,6 +325,7 @@ fn spinning_case(micros: u64, records: u64) -> Case {
         work: Work::Spin(Duration::from_micros(micros)),
         at_once: Some(cores),
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: NOOP_CONTENDERS.to_vec(),
     }
 }
@@ -274,6 +366,7 @@ fn waiting_case(millis: u64, at_once: u32, partitions: i32, records: u64) -> Cas
         work: Work::Wait(Duration::from_millis(millis)),
         at_once: Some(at_once),
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders,
     }
 }
@@ -294,6 +387,7 @@ fn skewed_case(name: &str, hottest: &str, skew: u8, records: u64) -> Case {
         work: Work::Wait(Duration::from_millis(20)),
         at_once: Some(64),
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![
             Contender::KeyQueues,
             Contender::Sharded,
@@ -370,6 +464,7 @@ fn http_case(records: u64) -> Case {
         work: Work::Http(0),
         at_once: Some(256),
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![
             Contender::Stream,
             Contender::Spawn,
@@ -427,6 +522,7 @@ fn latency_case(records: u64) -> Case {
         work: Work::NoOp,
         at_once: None,
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![Contender::Poll, Contender::Key, Contender::Async],
     }
 }
@@ -440,6 +536,7 @@ fn quiet_partition_case(records: u64) -> Case {
         work: Work::Wait(Duration::from_millis(1)),
         at_once: Some(64),
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![Contender::Stream, Contender::Key],
     }
 }
@@ -453,6 +550,7 @@ fn slow_keys_case(records: u64) -> Case {
         work: Work::NoOp,
         at_once: None,
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![Contender::AllFast, Contender::SomeSlow],
     }
 }

@@ -113,20 +113,10 @@ fn kill_and_restart(
     topic: &str,
 ) -> Result<Outcome, String> {
     let service = RecordingService::start(Some(zipf_key(STUCK_KEY)));
+    let (group, work) = (cluster.unique("crash"), Work::Http(service.port()));
     let task = Task {
-        contender,
-        brokers: cluster.bootstrap().to_owned(),
-        group: cluster.unique("crash"),
-        topic: topic.to_owned(),
-        records: RECORDS,
-        work: Work::Http(service.port()),
         at_once: Some(CONCURRENCY),
-        output: None,
-        changelog: None,
-        trickle: None,
-        seconds: None,
-        rate: None,
-        delay: None,
+        ..Task::new(contender, cluster.bootstrap(), group, topic, RECORDS, work)
     };
     let entrant = Entrant {
         contender,

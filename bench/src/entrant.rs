@@ -5,34 +5,21 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway_tests::cluster::Cluster;
 use keyway_tests::java;
 use keyway_tests::proxy::Proxy;
-use rdkafka::Message as _;
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use serde::{Deserialize, Serialize};
 
 use crate::cases::{Case, Section};
-use crate::contender::{Contender, Measurement, STAGE, Task, Work, tune_fetching};
+use crate::contender::{Contender, Measurement, STAGE, Task, Work};
 use crate::topics::{self, COMPACTED, Load};
-use crate::{committed, coordinator, libraries, service};
+use crate::verify::read_outputs;
+use crate::{bound, committed, coordinator, libraries, output_latency, service};
 
 /// The timeout of one run.
-const RUN_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// The seconds that are measured of a sustained case.
-const SUSTAINED_SECONDS: u64 = 10;
-
-/// The max seconds of a run with at-least-once outputs. With few keys, all records would take many minutes.
-const AT_LEAST_ONCE_SECONDS: u64 = 4;
-
-/// The seconds that are measured of a saga, whose backlog would take minutes without lineages, and of counted requests.
-const SAGA_SECONDS: u64 = 5;
-
-/// The seconds that are measured of a library, which may need minutes for all records.
-const LIBRARY_SECONDS: u64 = 3;
+pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// JVM options. The heap must hold what Java's client prefetches, and 10,000 threads need small stacks.
 const JVM_OPTIONS: [&str; 3] = [
@@ -54,6 +41,15 @@ pub struct Entrant {
     pub suffix: &'static str,
     /// The index of the baseline entrant to compare with. The baseline has its own index.
     pub baseline: usize,
+}
+
+/// What a plan decides about a run.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RunOptions {
+    /// See [`Task::capacity`].
+    pub capacity: Option<u32>,
+    /// See [`Task::warm_up`].
+    pub warm_up: bool,
 }
 
 /// A process that is killed when dropped.
@@ -85,22 +81,38 @@ impl Entrant {
     }
 
     /// Consumes the topic once in a child process. Returns the measurement, or why there is none.
-    pub fn run(&self, cluster: &Cluster, case: &Case, topic: &str) -> Result<Measurement, String> {
+    pub fn run(
+        &self,
+        cluster: &Cluster,
+        case: &Case,
+        topic: &str,
+        options: RunOptions,
+    ) -> Result<Measurement, String> {
         let Load::LiveCauses { is_stuck, .. } = case.load else {
-            return self.consume(cluster, case, topic);
+            let measured = self.consume(cluster, case, topic, options)?;
+            return bound::check(case, self.contender, &measured).map(|()| measured);
         };
         topics::with_live_causes(cluster, is_stuck, |topics, port| {
             let case = Case {
                 work: Work::Http(port),
                 ..case.clone()
             };
-            self.consume(cluster, &case, &topics)
+            self.consume(cluster, &case, &topics, options)
         })
     }
 
-    fn consume(&self, cluster: &Cluster, case: &Case, topic: &str) -> Result<Measurement, String> {
-        let (mut task, awaited) = self.prepare(cluster, case, topic);
-        let counts = matches!(case.section, Section::LargeRecords | Section::Coordinator);
+    fn consume(
+        &self,
+        cluster: &Cluster,
+        case: &Case,
+        topic: &str,
+        options: RunOptions,
+    ) -> Result<Measurement, String> {
+        let (mut task, awaited) = self.prepare(cluster, case, topic, options);
+        let counts = matches!(
+            case.section,
+            Section::LargeRecords | Section::Coordinator | Section::ProduceCosts
+        );
         let proxy = (counts || !case.round_trip.is_zero())
             .then(|| Proxy::with_round_trip(cluster, case.round_trip));
         if let Some(proxy) = &proxy {
@@ -110,6 +122,12 @@ impl Entrant {
         match (case.section, &proxy) {
             (Section::SustainedExactlyOnce, _) => {
                 committed::measure(cluster, &task, self.start(&task)?)
+            }
+            (Section::OutputLatency, _) => {
+                output_latency::measure(cluster, &task, self.start(&task)?)
+            }
+            (Section::ProduceCosts, Some(proxy)) => {
+                output_latency::measure_costs(cluster, &task, self.start(&task)?, proxy)
             }
             (Section::Coordinator, Some(proxy)) => coordinator::count_requests(proxy, measure),
             (Section::LargeRecords, Some(proxy)) => measure().map(|measured| Measurement {
@@ -142,7 +160,7 @@ impl Entrant {
         // Java's engine can't report its last commit, so it is told when a reader has all outputs.
         if let Some(output) = awaited.as_ref().filter(|_| self.contender.is_java()) {
             let has_ended = || process.check_running().is_err();
-            read_outputs(cluster, output, task, has_ended)?;
+            read_outputs(cluster.client(), output, task, has_ended, drop)?;
             let stdin = process
                 .0
                 .stdin
@@ -158,43 +176,51 @@ impl Entrant {
         let measured: Measurement = serde_json::from_str(&line).map_err(|error| {
             format!("failed to parse the contender's measurement: {error}: {line:?}")
         })?;
-        let has_finished = task.seconds.is_none() || measured.records >= task.records;
-        if let Some(output) = awaited.filter(|_| has_finished && !self.contender.is_java()) {
+        if let Some(output) = awaited.filter(|_| !self.contender.is_java()) {
             // Verified after the measurement, so that the reader takes no CPU from the contender.
-            read_outputs(cluster, &output, task, || false)?;
+            read_outputs(cluster.client(), &output, task, || false, drop)?;
         }
         Ok(measured)
     }
 
     /// Creates the topics of one run. Returns its task, and the topic that receives one message per record, if any.
-    fn prepare(&self, cluster: &Cluster, case: &Case, topic: &str) -> (Task, Option<String>) {
-        let mut task = Task {
-            contender: self.contender,
-            brokers: cluster.bootstrap().to_owned(),
-            group: cluster.unique("contender"),
-            topic: topic.to_owned(),
-            records: case.load.records(),
-            work: match case.work {
-                Work::Http(0) => Work::Http(service::port()),
-                work => work,
-            },
-            at_once: case.at_once,
-            output: None,
-            changelog: None,
-            trickle: None,
-            rate: None,
-            delay: None,
-            seconds: match case.section {
-                Section::Sustained => Some(SUSTAINED_SECONDS),
-                Section::Sagas | Section::Coordinator => Some(SAGA_SECONDS),
-                // With skewed keys, the end of the backlog decides.
-                Section::Libraries if matches!(case.load, Load::Keyed { .. }) => {
-                    Some(LIBRARY_SECONDS)
-                }
-                Section::AtLeastOnce => Some(AT_LEAST_ONCE_SECONDS),
-                _ => None,
-            },
+    fn prepare(
+        &self,
+        cluster: &Cluster,
+        case: &Case,
+        topic: &str,
+        options: RunOptions,
+    ) -> (Task, Option<String>) {
+        let work = match case.work {
+            Work::Http(0) => Work::Http(service::port()),
+            work => work,
         };
+        let (group, records) = (
+            cluster.unique("contender"),
+            case.load_for(self.contender).records(),
+        );
+        let mut task = Task {
+            at_once: case.at_once,
+            seconds: case.seconds(),
+            capacity: options.capacity,
+            warm_up: options.warm_up,
+            properties: login_properties(cluster),
+            ..Task::new(
+                self.contender,
+                cluster.bootstrap(),
+                group,
+                topic,
+                records,
+                work,
+            )
+        };
+        if matches!(case.section, Section::OutputLatency | Section::ProduceCosts) {
+            task.topic = topics::create_empty(cluster, "live", &[]);
+        }
+        if case.section == Section::OutputLatency && !self.contender.is_keyway() {
+            // librdkafka's default of 5 ms would be part of the peer's latency.
+            task.properties.push("linger.ms=1".to_owned());
+        }
         if case.section == Section::Latency {
             let trickle = topics::create_empty(cluster, "trickle", &[]);
             task.topic = match topic {
@@ -203,15 +229,13 @@ impl Entrant {
             };
             task.trickle = Some(trickle);
         }
-        let output = || Some(topics::create_empty(cluster, "outputs", &[]));
+        let output = || {
+            let (topic, partitions) = (cluster.unique("outputs"), case.setup.output_partitions);
+            cluster.create_topic(&topic, partitions.unwrap_or(topics::PARTITIONS as i32), &[]);
+            Some(topic)
+        };
         let changelog = || Some(topics::create_empty(cluster, "state", COMPACTED));
         match self.contender {
-            Contender::Transactional
-            | Contender::TransactionLoop
-            | Contender::OutputLoop
-            | Contender::AtLeastOnce
-            | Contender::Pipelined
-            | Contender::JavaTransactional => task.output = output(),
             Contender::Fold => (task.output, task.changelog) = (output(), changelog()),
             Contender::StateOnly => task.changelog = changelog(),
             Contender::Restore | Contender::Restart => {
@@ -220,6 +244,10 @@ impl Entrant {
                     topics::create_fully_consumed(cluster, &format!("{}.{STAGE}", task.group));
                 return (task, None);
             }
+            Contender::OutputLoop | Contender::TransactionLoop | Contender::JavaTransactional => {
+                task.output = output();
+            }
+            _ if case.has_outputs() => task.output = output(),
             _ => {}
         }
         let awaited = task.output.clone().or_else(|| task.changelog.clone());
@@ -247,53 +275,26 @@ impl Entrant {
     }
 }
 
+/// Returns the properties without which a client can't connect to this cluster.
+fn login_properties(cluster: &Cluster) -> Vec<String> {
+    let client = cluster.client();
+    let is_login = |name: &str| {
+        ["security.", "ssl.", "sasl."]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    };
+    // The map's own values have their secrets redacted.
+    let names = client
+        .config_map()
+        .into_keys()
+        .filter(|name| is_login(name));
+    names
+        .filter_map(|name| Some(format!("{name}={}", client.get(name)?)))
+        .collect()
+}
+
 fn contender_command(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.arg("contend");
     command
-}
-
-/// Reads committed outputs until each record has its own. A duplicate is reported as an error.
-fn read_outputs(
-    cluster: &Cluster,
-    topic: &str,
-    task: &Task,
-    mut has_ended: impl FnMut() -> bool,
-) -> Result<(), String> {
-    let consumer: BaseConsumer = tune_fetching(&mut cluster.client())
-        .set("group.id", topic)
-        .set("enable.auto.commit", "false")
-        .set("auto.offset.reset", "earliest")
-        .set("isolation.level", "read_committed")
-        .create()
-        .map_err(|error| error.to_string())?;
-    consumer
-        .subscribe(&[topic])
-        .map_err(|error| error.to_string())?;
-    let mut seen = Vec::from_iter((0..task.records).map(|number| !task.work.has_output(number)));
-    let (start_time, mut missing) = (Instant::now(), seen.iter().filter(|seen| !**seen).count());
-    while missing > 0 {
-        let Some(output) = consumer.poll(Duration::from_millis(100)) else {
-            if start_time.elapsed() > RUN_TIMEOUT || has_ended() {
-                return Err(format!(
-                    "{missing} output records were still missing when the contender exited or timed out"
-                ));
-            }
-            continue;
-        };
-        let output = output.map_err(|error| error.to_string())?;
-        let number = output
-            .payload()
-            .and_then(|value| task.work.source_of(value));
-        match number.and_then(|number| seen.get_mut(number as usize)) {
-            Some(seen) if !*seen => *seen = true,
-            _ => {
-                return Err(format!(
-                    "output {number:?} is a duplicate, or matches no input record"
-                ));
-            }
-        }
-        missing -= 1;
-    }
-    Ok(())
 }

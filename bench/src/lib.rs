@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+pub mod bound;
 pub mod cases;
 pub mod committed;
 pub mod contender;
@@ -11,15 +12,18 @@ pub mod http;
 mod libraries;
 pub mod machine;
 pub mod markdown;
+mod output_latency;
 pub mod plot;
 pub mod quartiles;
 pub mod regression;
 pub mod report;
+pub mod rivals;
 pub mod rounds;
 pub mod scheduling;
 mod service;
 pub mod sweep;
 pub mod topics;
+mod verify;
 
 // `bench/libraries/` has this module under the same path.
 use keyway_tests::cpu_time;

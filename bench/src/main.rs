@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use keyway_bench::cases::{self, Case};
+use keyway_bench::cases::{self, Case, ClusterKind};
 use keyway_bench::contender::{Contender, Task, contend};
 use keyway_bench::crash::Crash;
 use keyway_bench::footprint::Footprint;
@@ -48,6 +48,9 @@ struct Arguments {
     /// 1000000, with --quick 200000].
     #[arg(long, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
     records: Option<u64>,
+    /// Runs the cases on three brokers, each with a replica of every partition.
+    #[arg(long)]
+    three_replicas: bool,
     /// Fewer records and rounds, for a first impression.
     #[arg(long)]
     quick: bool,
@@ -191,6 +194,9 @@ fn selected_cases(arguments: &Arguments) -> Result<Vec<Case>, String> {
         let is_wanted =
             |contender: &Contender| contenders.is_empty() || contenders.contains(contender);
         case.contenders.retain(is_wanted);
+        if arguments.three_replicas && case.setup.cluster == ClusterKind::Shared {
+            case.setup.cluster = ClusterKind::ThreeReplicas;
+        }
     }
     cases.retain(|case| !case.contenders.is_empty());
     if cases.is_empty() {

@@ -9,7 +9,7 @@ use crate::rounds::CaseResults;
 
 impl Section {
     /// All sections, in the order of the tables and the plot.
-    pub(crate) const ALL: [Self; 19] = [
+    pub(crate) const ALL: [Self; 21] = [
         Section::Skewed,
         Section::Libraries,
         Section::NoOp,
@@ -23,6 +23,8 @@ impl Section {
         Section::BulkSink,
         Section::LargeRecords,
         Section::AtLeastOnce,
+        Section::OutputLatency,
+        Section::ProduceCosts,
         Section::ExactlyOnce,
         Section::SustainedExactlyOnce,
         Section::Stages,
@@ -48,6 +50,8 @@ impl Section {
             Section::BulkSink => "Bulk sinks",
             Section::LargeRecords => "Large records",
             Section::AtLeastOnce => "Outputs, at least once",
+            Section::OutputLatency => "Latency up to the output",
+            Section::ProduceCosts => "Produce requests",
             Section::ExactlyOnce => "Exactly once",
             Section::SustainedExactlyOnce => "Exactly once, sustained",
             Section::Stages => "Stages",
@@ -64,7 +68,8 @@ impl Section {
             }
             Section::Libraries => {
                 "All run the same handlers at the same concurrency, and commit every second. Cases with a hot key are timed until their \
-                 last record. In the others, a contender that needs over two seconds is timed for up to three, after a warm-up of one."
+                 last record. The others are timed for up to three seconds, after a warm-up of one. Each rival has the fastest of the \
+                 settings that were tried for the case. The calls in flight are the mean of samples."
             }
             Section::NoOp => {
                 "The handlers are no-ops, so this measures each consumer's overhead per record. The CPU time of `keyway run` \
@@ -89,8 +94,8 @@ impl Section {
                  same cores delays each request."
             }
             Section::Java => {
-                "Java's first quarter of the records is a warm-up, and does not count. Its waiting handlers sleep on \
-                 one thread each. Its transactions are timed until a `read_committed` consumer has the last output."
+                "Five seconds after a warm-up, which for Java lasts at least ten seconds, and until its rate stops rising. Its \
+                 waiting handlers sleep on one thread each. It has the fastest of three buffer sizes."
             }
             Section::Latency => {
                 "Microseconds from the producer to the start of the handler, through the broker."
@@ -115,12 +120,20 @@ impl Section {
                 "A backlog behind busy handlers. A proxy on the same cores counts the bytes of the Fetch responses."
             }
             Section::AtLeastOnce => {
-                "One output for each record. The loop waits for all acknowledgements and commits every second. Timed \
-                 until the last record is committed, when a consumer verifies that each output exists once. Keyway is \
-                 timed for four seconds at most."
+                "One output for each record. The loop waits for all acknowledgements and commits every second. The queues \
+                 and sharded tasks wait for none, so a crash loses outputs. Timed from the end of a warm-up of one second, or with Zipf keys \
+                 from the first record, until the last output is acknowledged. A consumer then verifies that each exists once."
+            }
+            Section::OutputLatency => {
+                "Microseconds from an input's producer to a `read_committed` reader of its output, at half of the full rate, over four \
+                 seconds. They include the handler's wait. The queues produce with `linger.ms=1`, and transactions commit every 100 ms."
+            }
+            Section::ProduceCosts => {
+                "A no-op with an output for each record. A proxy counts the requests, and the bytes in which the broker serves the outputs."
             }
             Section::ExactlyOnce => {
-                "Timed from the first handled record until the last transaction has committed. A `read_committed` \
+                "Timed from the end of a warm-up of one second, or with a distant broker from the first record, until the last \
+                 transaction has committed. Each contender starts its producer at its first record. A `read_committed` \
                  consumer then verifies that each output exists once."
             }
             Section::SustainedExactlyOnce => {
@@ -152,8 +165,13 @@ pub fn tables(compared: &[CaseResults]) -> String {
         }
         text += &format!("## {}\n\n{}\n\n", section.heading(), section.description());
         match section {
-            Section::Latency | Section::SlowKeys => write_latency_table(&mut text, &in_section),
-            Section::Coordinator => write_request_table(&mut text, &in_section),
+            Section::Latency | Section::OutputLatency | Section::SlowKeys => {
+                write_latency_table(&mut text, &in_section);
+            }
+            Section::Coordinator => {
+                write_request_table(&mut text, &in_section, COORDINATOR_COLUMNS);
+            }
+            Section::ProduceCosts => write_request_table(&mut text, &in_section, PRODUCE_COLUMNS),
             _ => write_throughput_table(&mut text, &in_section),
         }
         text.push('\n');
@@ -208,6 +226,23 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
             let downloaded = downloaded.map_or(String::new(), |megabytes| {
                 format!(" (downloads {:.0} MB)", megabytes.median)
             });
+            let calls = Quartiles::of(
+                rounds
+                    .iter()
+                    .flatten()
+                    .filter_map(|measured| measured.calls),
+            );
+            let calls = calls.map_or(String::new(), |calls| {
+                format!(
+                    " ({} calls in flight)",
+                    with_separators(calls.median.round() as u64)
+                )
+            });
+            let load = Some(results.case.load_for(entrant.contender));
+            let short = load.filter(|load| *load != results.case.load);
+            let short = short.map_or(String::new(), |load| {
+                format!(" ({} records)", with_separators(load.records()))
+            });
             let peak = results.quartiles(index, |measured| measured.peak_bytes as f64 / 1e6);
             let peak = peak.filter(|peak| peak.median > 0.0);
             let peak = peak.map_or(String::new(), |peak| format!("{:.0}", peak.median));
@@ -215,27 +250,48 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
             write_line(
                 text,
                 format_args!(
-                    "| {}{held}{full}{downloaded} | {rate} | {cpu} | {peak} |",
-                    entrant.title()
+                    "| {}{calls}{short}{held}{full}{downloaded} | {rate} | {cpu} | {peak} |",
+                    results.title(index)
                 ),
             );
         }
     }
 }
 
-fn write_request_table(text: &mut String, compared: &[&CaseResults]) {
-    let columns: [Metric; 3] = [
-        Measurement::rate,
-        |measured| measured.requests.map_or(f64::NAN, |it| it.commits),
-        |measured| measured.requests.map_or(f64::NAN, |it| it.polls),
-    ];
-    text.push_str(
-        "| | records/s | a member's commits/s | a member's polls/s |\n|---|---:|---:|---:|\n",
-    );
+/// The heading and the value of each column of a table of requests.
+type RequestColumns = [(&'static str, Metric); 3];
+
+const COORDINATOR_COLUMNS: RequestColumns = [
+    ("records/s", Measurement::rate),
+    ("a member's commits/s", |measured| {
+        measured.requests.map_or(f64::NAN, |it| it.commits)
+    }),
+    ("a member's polls/s", |measured| {
+        measured.requests.map_or(f64::NAN, |it| it.polls)
+    }),
+];
+
+const PRODUCE_COLUMNS: RequestColumns = [
+    ("records/s", Measurement::rate),
+    ("Produce requests/s", |measured| {
+        measured
+            .produce
+            .map_or(f64::NAN, |it| it.requests_per_second)
+    }),
+    ("stored bytes for a record", |measured| {
+        measured
+            .produce
+            .map_or(f64::NAN, |it| it.stored_bytes_per_record)
+    }),
+];
+
+fn write_request_table(text: &mut String, compared: &[&CaseResults], columns: RequestColumns) {
+    let headings = columns.map(|(heading, _)| heading).join(" | ");
+    write_line(text, format_args!("| | {headings} |\n|---|---:|---:|---:|"));
     for results in compared {
         write_line(text, format_args!("| **{}** | | | |", results.case.title));
         for (index, (entrant, _)) in results.entrants.iter().enumerate() {
-            let cells = columns.map(|metric| {
+            let cells = columns.map(|(_, metric)| {
                 let quartiles = results.quartiles(index, metric);
                 quartiles.map_or("failed".to_owned(), |it| match results.rounds() {
                     1 => with_separators(it.median.round() as u64),

@@ -37,7 +37,11 @@ pub fn plot(compared: &[CaseResults]) -> String {
         .filter(|section| {
             !matches!(
                 section,
-                Section::Coordinator | Section::Latency | Section::SlowKeys
+                Section::Coordinator
+                    | Section::Latency
+                    | Section::OutputLatency
+                    | Section::ProduceCosts
+                    | Section::SlowKeys
             )
         })
         .flat_map(|section| compared.iter().filter(move |it| it.case.section == section));

@@ -1,13 +1,16 @@
 //! Medians and quartiles.
 
-/// The median and the quartiles of a sample.
+/// The quartiles of fewer samples would lie between them, and hide how much they differ.
+const MIN_SAMPLES: usize = 5;
+
+/// The median and the quartiles of a sample. With fewer than five values, it has their range instead.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Quartiles {
-    /// The lower quartile.
+    /// The lower quartile, or the min.
     pub low: f64,
     /// The median.
     pub median: f64,
-    /// The upper quartile.
+    /// The upper quartile, or the max.
     pub high: f64,
 }
 
@@ -25,10 +28,15 @@ impl Quartiles {
             );
             below + (above - below) * index.fract()
         };
+        let tail = if sorted.len() < MIN_SAMPLES {
+            0.0
+        } else {
+            0.25
+        };
         Some(Self {
-            low: at(0.25),
+            low: at(tail),
             median: at(0.5),
-            high: at(0.75),
+            high: at(1.0 - tail),
         })
     }
 }

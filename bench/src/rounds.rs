@@ -2,14 +2,16 @@
 //! round.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use keyway_tests::cluster::Cluster;
+use keyway_tests::cluster::{Cluster, Config, TlsCluster};
 use serde::{Deserialize, Serialize};
 
-use crate::cases::Case;
+use crate::cases::{Case, ClusterKind};
 use crate::contender::{Contender, Measurement};
-use crate::entrant::Entrant;
+use crate::entrant::{Entrant, RunOptions};
 use crate::quartiles::Quartiles;
+use crate::rivals::{self, Trial};
 use crate::topics::Topics;
 
 /// The cases to measure, and the number of rounds.
@@ -34,53 +36,134 @@ pub struct CaseResults {
     pub case: Case,
     /// The entrants with their measurement of each round; `None` for a failed run.
     pub entrants: Vec<(Entrant, Vec<Option<Measurement>>)>,
+    /// The runs that chose the rivals' settings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trials: Vec<Trial>,
 }
 
 impl Plan {
-    /// Measures one case after another. Reports failed runs on stderr.
-    pub fn run(self, cluster: &Cluster) -> Vec<CaseResults> {
-        let mut topics = Topics::new(cluster);
+    /// Measures one case after another, on this cluster unless a case needs another kind. Reports failed runs on stderr.
+    pub fn run(self, shared: &Cluster) -> Vec<CaseResults> {
+        let other = self.beside.as_deref().map(OtherBuild::at);
+        let mut cases = self.cases.clone();
+        cases.retain(|case| other.as_ref().is_none_or(|other| other.can_run(case)));
         let mut compared = Vec::new();
-        for case in self.cases {
-            let entrants = entrants(&case, &self.program, self.beside.as_deref());
-            if entrants.is_empty() {
-                continue;
-            }
-            let topic = topics.with(case.load);
-            let mut samples = vec![Vec::with_capacity(self.rounds); entrants.len()];
-            for round in 0..self.rounds {
-                for index in order(entrants.len(), round) {
-                    let entrant = &entrants[index];
-                    if entrant.contender.is_java() && round >= self.java_rounds {
-                        continue;
-                    }
-                    let measured = entrant.run(cluster, &case, &topic);
-                    log_run(&case, round, entrant, &measured);
-                    samples[index].push(measured.ok());
-                }
-            }
-            let entrants = entrants.into_iter().zip(samples).collect();
-            compared.push(CaseResults { case, entrants });
+        for cases in cases.chunk_by(|a, b| a.setup.cluster == b.setup.cluster) {
+            let dedicated = match cases[0].setup.cluster {
+                ClusterKind::Shared => None,
+                ClusterKind::Tls => Some(TlsCluster::start().cluster),
+                ClusterKind::ThreeReplicas => Some(Cluster::with(Config {
+                    nodes: 3,
+                    ..Config::default()
+                })),
+            };
+            let cluster = dedicated.as_ref().unwrap_or(shared);
+            let mut topics = Topics::new(cluster);
+            let measure = |case| self.measure(case, other.as_ref(), cluster, &mut topics);
+            compared.extend(cases.iter().filter_map(measure));
         }
         compared
     }
+
+    /// Returns `None` if the case has no entrant.
+    fn measure(
+        &self,
+        case: &Case,
+        other: Option<&OtherBuild>,
+        cluster: &Cluster,
+        topics: &mut Topics<'_>,
+    ) -> Option<CaseResults> {
+        let entrants = entrants(case, &self.program, other);
+        let warm_up = case.warms_up() && other.is_none_or(OtherBuild::has_options);
+        let mut run = |entrant: &Entrant, capacity, label: String| {
+            let topic = topics.with(case.load_for(entrant.contender));
+            let measured = entrant.run(cluster, case, &topic, RunOptions { capacity, warm_up });
+            log_run(case, &label, entrant, &measured);
+            measured.ok()
+        };
+        let mut trials = Vec::new();
+        for entrant in &entrants {
+            for capacity in rivals::capacities(entrant.contender, case) {
+                let measured = run(entrant, Some(capacity), format!("trying {capacity}"));
+                trials.push(Trial {
+                    contender: entrant.contender,
+                    capacity,
+                    rate: measured.as_ref().map_or(0.0, Measurement::rate),
+                });
+            }
+        }
+        let mut samples = vec![Vec::with_capacity(self.rounds); entrants.len()];
+        for round in (0..self.rounds).filter(|_| !entrants.is_empty()) {
+            for index in order(entrants.len(), round) {
+                let entrant = &entrants[index];
+                if entrant.contender.is_java() && round >= self.java_rounds {
+                    continue;
+                }
+                let capacity = rivals::best(&trials, entrant.contender);
+                samples[index].push(run(entrant, capacity, format!("round {}", round + 1)));
+            }
+        }
+        (!entrants.is_empty()).then(|| CaseResults {
+            case: case.clone(),
+            entrants: entrants.into_iter().zip(samples).collect(),
+            trials,
+        })
+    }
 }
 
-fn log_run(case: &Case, round: usize, entrant: &Entrant, measured: &Result<Measurement, String>) {
+/// The build to compare with, which may be too old for some arguments.
+struct OtherBuild {
+    program: PathBuf,
+    /// Its help text for `contend`.
+    usage: String,
+}
+
+impl OtherBuild {
+    fn at(program: &Path) -> Self {
+        // If the program can't start, each of its runs reports that.
+        let help = Command::new(program).args(["contend", "--help"]).output();
+        Self {
+            program: program.to_owned(),
+            usage: String::from_utf8_lossy(&help.map(|it| it.stdout).unwrap_or_default())
+                .into_owned(),
+        }
+    }
+
+    /// Returns false for 0.1.7 and older, which have no warm-up, client properties or outputs from async handlers.
+    fn has_options(&self) -> bool {
+        self.usage.contains("--warm-up")
+    }
+
+    fn can_run(&self, case: &Case) -> bool {
+        let needs_options =
+            case.setup.cluster == ClusterKind::Tls || (case.has_outputs() && case.work.is_async());
+        self.has_options() || !needs_options
+    }
+
+    /// Returns the contender that this build runs beside that one: the same, or else the one without its setting.
+    fn counterpart(&self, contender: Contender) -> Contender {
+        if self.usage.contains(&contender.name()) {
+            contender
+        } else {
+            contender.with_defaults()
+        }
+    }
+}
+
+fn log_run(case: &Case, run: &str, entrant: &Entrant, measured: &Result<Measurement, String>) {
     let (name, title) = (&case.name, entrant.title());
     match measured {
         Ok(measured) => eprintln!(
-            "{name}, round {}: {title}: {:.0} records/s, {:.0} ns of CPU each",
-            round + 1,
+            "{name}, {run}: {title}: {:.0} records/s, {:.0} ns of CPU each",
             measured.rate(),
             measured.cpu()
         ),
-        Err(error) => eprintln!("{name}, round {}: {title} FAILED: {error}", round + 1),
+        Err(error) => eprintln!("{name}, {run}: {title} FAILED: {error}"),
     }
 }
 
 /// Returns the rows to compare: all contenders of the case, or with `beside` each Keyway contender once per build.
-fn entrants(case: &Case, program: &Path, beside: Option<&Path>) -> Vec<Entrant> {
+fn entrants(case: &Case, program: &Path, beside: Option<&OtherBuild>) -> Vec<Entrant> {
     let entrant = |contender, program: &Path, suffix, baseline| Entrant {
         contender,
         program: program.to_owned(),
@@ -95,7 +178,12 @@ fn entrants(case: &Case, program: &Path, beside: Option<&Path>) -> Vec<Entrant> 
     };
     let keyway_contenders = contenders.filter(|contender| contender.is_keyway());
     let both = |(pair, contender): (usize, Contender)| {
-        let before = entrant(contender, other, ", before", 2 * pair);
+        let before = entrant(
+            other.counterpart(contender),
+            &other.program,
+            ", before",
+            2 * pair,
+        );
         [
             before,
             entrant(contender, program, ", this build", 2 * pair),
@@ -124,6 +212,15 @@ impl CaseResults {
     pub fn rounds(&self) -> usize {
         let counts = self.entrants.iter().map(|(_, rounds)| rounds.len());
         counts.min().unwrap_or(0)
+    }
+
+    /// Returns an entrant's name in the report, with a rival's setting.
+    pub fn title(&self, entrant: usize) -> String {
+        let (entrant, _) = &self.entrants[entrant];
+        match rivals::setting(entrant.contender, &self.case, &self.trials) {
+            Some(setting) => format!("{}, {setting}", entrant.title()),
+            None => entrant.title(),
+        }
     }
 
     /// Returns the quartiles of a metric over an entrant's rounds.

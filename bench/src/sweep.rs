@@ -192,6 +192,9 @@ impl Sweep {
             output: None,
             changelog: None,
             trickle: None,
+            capacity: None,
+            properties: Vec::new(),
+            warm_up: false,
             seconds: None,
         };
         let program = self.program.clone().map_or_else(std::env::current_exe, Ok);

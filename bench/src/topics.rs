@@ -40,6 +40,11 @@ pub enum Load {
         /// The number of records.
         records: u64,
     },
+    /// One topic with 10,000 keys, in batches of 16 KiB as Java's producer writes them.
+    SmallBatches {
+        /// The number of records.
+        records: u64,
+    },
     /// One topic with 10,000 keys. All records are in the first of its partitions.
     OneBusyPartition {
         /// The number of records.
@@ -122,6 +127,7 @@ impl Load {
     /// Returns the number of records.
     pub fn records(self) -> u64 {
         let (Load::Keyed { records, .. }
+        | Load::SmallBatches { records }
         | Load::OneBusyPartition { records }
         | Load::RandomKeys { records }
         | Load::Orders { records }
@@ -133,6 +139,26 @@ impl Load {
         | Load::LiveCauses { records, .. }
         | Load::Live { records }) = self;
         records
+    }
+
+    /// Returns true if some keys have far more records than others.
+    pub fn is_skewed(self) -> bool {
+        matches!(self, Load::Zipf { .. } | Load::Orders { .. })
+    }
+
+    /// Returns the number of records of the key that has the most; `None` if that is unknown.
+    pub fn hottest_key_records(self) -> Option<u64> {
+        match self {
+            Load::Keyed { keys, records, .. } => Some(records / keys),
+            Load::SmallBatches { records }
+            | Load::OneBusyPartition { records }
+            | Load::Sized { records, .. } => Some(records / 10_000),
+            Load::Zipf { skew, records } => {
+                let (hottest, keys) = (zipf_key(0), zipf_sequence(skew).take(records as usize));
+                Some(keys.filter(|key| *key == hottest).count() as u64)
+            }
+            _ => None,
+        }
     }
 }
 
@@ -161,6 +187,7 @@ impl<'a> Topics<'a> {
                 fill_causal_topics(self.cluster, causes, records)
             }
             Load::Requests { steps, records } => saga::fill(self.cluster, steps, records),
+            Load::SmallBatches { records } => fill_small_batches(self.cluster, records),
             Load::OneBusyPartition { records } => fill_one_partition(self.cluster, records),
             Load::RandomKeys { records } => fill_random_keys(self.cluster, records),
             Load::Orders { records } => fill_orders(self.cluster, records),
@@ -214,6 +241,21 @@ fn fill_keyed_topic(cluster: &Cluster, partitions: i32, keys: u64, records: u64)
     topic
 }
 
+fn fill_small_batches(cluster: &Cluster, records: u64) -> String {
+    let topic = create_empty(cluster, "small-batches", &[]);
+    let producer = benchmarks::producer_config(cluster)
+        .set("batch.size", "16384")
+        .set("partitioner", "murmur2_random")
+        .create();
+    let producer: BaseProducer = producer.expect("a producer");
+    for number in 0..records {
+        let (key, value) = (key_of(number, 10_000), value_of(number));
+        send_blocking(&producer, BaseRecord::to(&topic).key(&key).payload(&value));
+    }
+    flush(&producer);
+    topic
+}
+
 fn fill_one_partition(cluster: &Cluster, records: u64) -> String {
     let topic = create_empty(cluster, "skewed", &[]);
     let producer = benchmarks::producer(cluster);
@@ -257,17 +299,22 @@ pub(crate) fn zipf_key(index: usize) -> String {
     format!("key-{index:07}")
 }
 
+/// Returns the keys of [`Load::Zipf`], in the order of their records.
+fn zipf_sequence(skew: u8) -> impl Iterator<Item = String> {
+    let (draw_key, mut random) = (
+        zipf_keys(f64::from(skew) / 10.0),
+        fastrand::Rng::with_seed(1),
+    );
+    std::iter::repeat_with(move || draw_key(&mut random))
+}
+
 fn fill_zipf(cluster: &Cluster, skew: u8, records: u64) -> String {
     let (topic, producer) = (
         create_empty(cluster, "zipf", &[]),
         benchmarks::producer(cluster),
     );
-    let (draw_key, mut random) = (
-        zipf_keys(f64::from(skew) / 10.0),
-        fastrand::Rng::with_seed(1),
-    );
-    for number in 0..records {
-        let (key, value) = (draw_key(&mut random), value_of(number));
+    for (number, key) in (0..records).zip(zipf_sequence(skew)) {
+        let value = value_of(number);
         send_blocking(&producer, BaseRecord::to(&topic).key(&key).payload(&value));
     }
     flush(&producer);
@@ -337,11 +384,11 @@ fn produce_values(
 }
 
 /// Returns the key of a record. The factor is a prime, so neighbours have different keys.
-fn key_of(number: u64, keys: u64) -> String {
+pub(crate) fn key_of(number: u64, keys: u64) -> String {
     format!("key-{:07}", number * 7_919 % keys)
 }
 
-fn value_of(number: u64) -> [u8; VALUE_BYTES] {
+pub(crate) fn value_of(number: u64) -> [u8; VALUE_BYTES] {
     let mut value = [b'v'; VALUE_BYTES];
     value[..8].copy_from_slice(&number.to_be_bytes());
     value

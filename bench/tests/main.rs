@@ -1,5 +1,6 @@
 //! Tests the statistics, the report and the handling of failed runs.
 
+mod bound;
 mod report;
 mod rules;
 mod runs;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use keyway_bench::bound;
 use keyway_bench::cases::{self, Section};
 use keyway_bench::contender::{Contender, Measurement};
 use keyway_bench::crash::Outcome;
@@ -31,6 +32,19 @@ fn pages_match_the_results() {
         outdated.is_empty(),
         "{outdated:?}: edit bench/templates/ instead, then run `cargo run -p keyway-bench -- report --render`"
     );
+}
+
+#[test]
+fn published_runs_are_within_their_bounds() {
+    for results in published().cases {
+        for (entrant, rounds) in &results.entrants {
+            for measured in rounds {
+                let measured = measured.as_ref().expect("no published run has failed");
+                let checked = bound::check(&results.case, entrant.contender, measured);
+                assert_eq!(checked, Ok(()), "{}", results.case.name);
+            }
+        }
+    }
 }
 
 #[test]
@@ -180,6 +194,7 @@ fn libraries_section_lists_what_beats_keyway() {
             entrant(Contender::Prosody, 4_000),
             entrant(Contender::Arroyo, 1_000),
         ],
+        trials: Vec::new(),
     });
     let outcome = Outcome::of(1, &[0], 0);
     let outcomes =
@@ -201,7 +216,7 @@ fn libraries_section_lists_what_beats_keyway() {
 
     let page = performance_page(&results);
     assert!(
-        page.contains("| a no-op, 16 at once | Arroyo | 2.00 | 0.50 |"),
+        page.contains("| a no-op, 16 at once | Arroyo, `RunTask` | 2.00 | 0.50 |"),
         "{page}"
     );
     assert!(!page.contains("at once | Prosody |"), "{page}");

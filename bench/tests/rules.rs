@@ -38,14 +38,20 @@ fn run_order_is_balanced() {
 
 #[test]
 fn quartiles_are_interpolated() {
-    let quartiles = Quartiles::of([4.0, 1.0, 3.0, 2.0]).expect("the sample is not empty");
+    let quartiles = Quartiles::of([4.0, 1.0, 3.0, 6.0, 5.0, 2.0]).expect("the sample is not empty");
     let expected = Quartiles {
-        low: 1.75,
-        median: 2.5,
-        high: 3.25,
+        low: 2.25,
+        median: 3.5,
+        high: 4.75,
     };
     assert_eq!(quartiles, expected);
     assert_eq!(Quartiles::of([]), None);
+}
+
+#[test]
+fn few_rounds_have_their_range() {
+    let range = Quartiles::of([4.0, 1.0, 3.0, 2.0]).expect("the sample is not empty");
+    assert_eq!([range.low, range.median, range.high], [1.0, 2.5, 4.0]);
 }
 
 #[test]
@@ -76,6 +82,9 @@ fn task_round_trips_through_arguments() {
         rate: None,
         delay: None,
         seconds: Some(10),
+        capacity: Some(2_048),
+        properties: vec!["a=b".to_owned(), "ssl.ca.pem=--\n==".to_owned()],
+        warm_up: true,
     };
     let arguments = [vec!["contend".to_owned()], task.arguments()].concat();
     let read = Arguments::try_parse_from(arguments).expect("a task parses its own arguments");
@@ -104,6 +113,7 @@ fn case_results(rounds: [[u64; 3]; 2]) -> CaseResults {
     CaseResults {
         case,
         entrants: entrants.collect(),
+        trials: Vec::new(),
     }
 }
 
@@ -124,8 +134,8 @@ fn ratio_is_median_of_per_round_ratios() {
     );
 
     let table = tables(&[results]);
-    let line = "| Keyway, key order | 250,000 (150,000 to 375,000) | 0.50 (0.50 to 0.50) \
-                | 4,000 (3,000 to 12,000) | 2.00 (2.00 to 2.00) |";
+    let line = "| Keyway, key order | 250,000 (50,000 to 500,000) | 0.50 (0.50 to 0.50) \
+                | 4,000 (2,000 to 20,000) | 2.00 (2.00 to 2.00) |";
     assert!(table.contains(line), "{table}");
 }
 

@@ -1,7 +1,7 @@
 //! Measures what receipts cost, with and without stored outputs. The peers are those of release 0.1.5, the same handler
 //! without them, and a loop that stores each partition's offset.
 //!
-//! `cargo run --release -p keyway-postgres --example receipts_bench [-- --rounds N --records N]`
+//! `cargo run --release -p keyway-postgres --example receipts_bench [-- --rounds N --single-rounds N --records N]`
 //!
 //! It starts its own broker and database, as the tests do. CPU time is read from Linux's `/proc`. It prints a line of
 //! JSON for each batch size and round trip.
@@ -181,7 +181,7 @@ impl Run {
 }
 
 fn main() {
-    let options = numeric_options([("rounds", 3), ("records", 400_000)]);
+    let options = numeric_options([("rounds", 3), ("single-rounds", 9), ("records", 400_000)]);
     let (cluster, server) = (Cluster::start(), Postgres::dedicated());
     let topic = cluster.unique("payments");
     cluster.create_topic(&topic, PARTITIONS, &[]);
@@ -196,7 +196,12 @@ fn main() {
             _ => Proxy::start(server.port(), Duration::from_millis(millis)).port,
         };
         let mut results = CONTENDERS.map(|it| (it, Totals::default()));
-        for _ in 0..options["rounds"] {
+        // The rates of single records vary more.
+        let rounds = match batch {
+            1 => options["single-rounds"],
+            _ => options["rounds"],
+        };
+        for _ in 0..rounds {
             results.rotate_left(1);
             for ((contender, variant), totals) in &mut results {
                 let schema = match variant {

@@ -1,7 +1,7 @@
 //! `prosody` in pipeline mode on a real broker, with its stores in memory instead of in Cassandra.
 
 use std::convert::Infallible;
-use std::{env, mem};
+use std::mem;
 
 use prosody::codec::{BinaryPayload, JsonBinaryCodec};
 use prosody::consumer::middleware::deduplication::DeduplicationConfiguration;
@@ -71,12 +71,9 @@ pub async fn start(task: &Task, concurrency: usize) -> crate::Result<()> {
         .group_id(&task.group)
         .subscribed_topics([task.topic.clone()])
         .commit_interval(COMMIT_INTERVAL)
+        .max_uncommitted(task.capacity.map_or(MAX_QUEUED, |records| records as usize))
         // The probe server would listen on all interfaces.
         .probe_port(None);
-    // The default of 64 would cap the concurrency. Prosody's own variable is for trying other values.
-    if env::var_os("PROSODY_MAX_UNCOMMITTED").is_none() {
-        consumer.max_uncommitted(MAX_QUEUED);
-    }
     let common = CommonConfiguration {
         scheduler: SchedulerConfiguration::builder()
             .max_concurrency(concurrency)

@@ -4,6 +4,7 @@ use std::mem;
 use std::num::NonZeroUsize;
 
 use ruststream_rdkafka::prelude::*;
+use tokio::sync::Semaphore;
 
 use crate::contender::protocol::Task;
 use crate::contender::settings::{COMMIT_INTERVAL, TUNED_FETCHING};
@@ -13,7 +14,8 @@ use crate::contender::work::Work;
 #[derive(Deserialized)]
 struct Value<'a>(&'a [u8]);
 
-struct Worker(Work);
+/// The semaphore limits the calls where there are more lanes than that.
+struct Worker(Work, Option<Semaphore>);
 
 impl<'a> Handle<Value<'a>> for Worker {
     async fn handle(
@@ -22,14 +24,21 @@ impl<'a> Handle<Value<'a>> for Worker {
         _: &(),
         _: &mut Context<'_>,
     ) -> Result<(), HandlerOutcome> {
+        let _permit = match &self.1 {
+            Some(calls) => calls.acquire().await.ok(),
+            None => None,
+        };
         self.0.handle_async(value.0).await;
         Ok(())
     }
 }
 
 /// Starts the service. With one worker, it handles records in its consuming task, which is its default.
-pub async fn start(task: &Task, workers: usize) -> crate::Result<()> {
-    let workers = NonZeroUsize::new(workers).ok_or("--at-once must be at least 1")?;
+pub async fn start(task: &Task, concurrency: usize) -> crate::Result<()> {
+    // A worker is a lane, to which keys are hashed.
+    let lanes = task.capacity.map_or(concurrency, |lanes| lanes as usize);
+    let calls = (lanes > concurrency).then(|| Semaphore::new(concurrency));
+    let workers = NonZeroUsize::new(lanes).ok_or("--at-once must be at least 1")?;
     let mut topic = KafkaTopic::new(task.topic.clone())
         .group(task.group.clone())
         .start(StartOffset::Earliest)
@@ -42,7 +51,7 @@ pub async fn start(task: &Task, workers: usize) -> crate::Result<()> {
     for (name, value) in TUNED_FETCHING {
         topic = topic.config(name, value);
     }
-    let subscriber = subscriber(topic, Worker(task.work))
+    let subscriber = subscriber(topic, Worker(task.work, calls))
         .workers_by_key(workers)
         .build();
     let broker = KafkaBroker::new(task.brokers.split(','));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Case, Section};
+use super::{Case, Section, Setup};
 use crate::contender::{Contender, Work};
 use crate::topics::{CauseKind, Load};
 
@@ -15,6 +15,7 @@ pub(super) fn causal_case(name: &str, title: &str, causes: CauseKind, records: u
         work: Work::NoOp,
         at_once: None,
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![Contender::Key, Contender::Causal],
     }
 }
@@ -47,6 +48,7 @@ pub(super) fn requests_case(shape: &str, steps: usize, at_once: u32, records: u6
         work: Work::Uneven,
         at_once: Some(at_once / 2),
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![
             Contender::KeyPair,
             Contender::CausalPair,

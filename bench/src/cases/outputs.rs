@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Case, FEW_KEYS, Section, keyed_load, with_separators};
+use super::{Case, ClusterKind, FEW_KEYS, Section, Setup, keyed_load, with_separators};
 use crate::contender::{Contender, Work};
+use crate::output_latency;
 use crate::topics::Load;
 
 /// Creates a case for each shape of the keys, with this round trip.
@@ -15,12 +16,25 @@ pub(super) fn output_cases(millis: u64, records: u64) -> [Case; 3] {
             format!(", {millis} ms round trip"),
         ),
     };
+    // About as many as these keys finish in ten seconds, if `records` is two million.
+    let few = records / if millis == 0 { 50 } else { 250 };
+    let zipf = |records| Load::Zipf { skew: 10, records };
     let shapes = [
-        ("even", "10,000 keys", keyed_load(8, FEW_KEYS, records)),
-        ("zipf", "10,000 Zipf keys", Load::Zipf { skew: 10, records }),
-        ("16-keys", "16 keys", keyed_load(8, 16, records)),
+        (
+            "even",
+            "10,000 keys",
+            keyed_load(8, FEW_KEYS, records),
+            None,
+        ),
+        ("zipf", "10,000 Zipf keys", zipf(records), Some(zipf(few))),
+        (
+            "16-keys",
+            "16 keys",
+            keyed_load(8, 16, records),
+            Some(keyed_load(8, 16, few)),
+        ),
     ];
-    shapes.map(|(name, title, load)| Case {
+    shapes.map(|(name, title, load, short_load)| Case {
         name: format!("outputs-{name}{suffix}"),
         title: format!("{title}{distance}"),
         section: Section::AtLeastOnce,
@@ -28,12 +42,120 @@ pub(super) fn output_cases(millis: u64, records: u64) -> [Case; 3] {
         work: Work::NoOp,
         at_once: None,
         round_trip: Duration::from_millis(millis),
+        setup: Setup {
+            short_load,
+            ..Setup::default()
+        },
         contenders: vec![
             Contender::OutputLoop,
             Contender::AtLeastOnce,
+            Contender::NoLinger,
             Contender::Pipelined,
         ],
     })
+}
+
+/// Creates the cases that differ from `outputs-even` in their handler, brokers or topics.
+pub(super) fn varied_output_cases(records: u64) -> [Case; 5] {
+    let [mut even, ..] = output_cases(0, records);
+    even.contenders.retain(|it| *it != Contender::NoLinger);
+    let varied = |name: &str, title: &str, setup| Case {
+        name: format!("outputs-{name}"),
+        title: title.to_owned(),
+        setup,
+        ..even.clone()
+    };
+    let on = |cluster| Setup {
+        cluster,
+        ..Setup::default()
+    };
+    let many_partitions = Setup {
+        output_partitions: Some(48),
+        ..Setup::default()
+    };
+    [
+        Case {
+            load: keyed_load(8, FEW_KEYS, records / 12),
+            work: Work::Wait(Duration::from_millis(20)),
+            at_once: Some(1_024),
+            contenders: vec![
+                Contender::KeyQueues,
+                Contender::Sharded,
+                Contender::AtLeastOnce,
+                Contender::Pipelined,
+                Contender::Transactional,
+            ],
+            ..varied(
+                "after-wait",
+                "a wait of 20 ms and then an output, 1,024 at once",
+                Setup::default(),
+            )
+        },
+        Case {
+            load: Load::SmallBatches { records },
+            ..varied(
+                "small-batches",
+                "10,000 keys, input in Java's batches of 16 KiB",
+                Setup::default(),
+            )
+        },
+        Case {
+            round_trip: Duration::from_millis(10),
+            contenders: vec![Contender::OutputLoop, Contender::Pipelined],
+            ..varied(
+                "48-partitions",
+                "10,000 keys, 48 output partitions, 10 ms round trip",
+                many_partitions,
+            )
+        },
+        varied("tls", "10,000 keys, over TLS", on(ClusterKind::Tls)),
+        varied(
+            "3-replicas",
+            "10,000 keys, three replicas",
+            on(ClusterKind::ThreeReplicas),
+        ),
+    ]
+}
+
+/// Creates the case of `outputs-after-wait` at half of its full rate, which the timers set.
+pub(super) fn output_latency_case() -> Case {
+    let [after_wait, ..] = varied_output_cases(0);
+    Case {
+        name: "output-latency".to_owned(),
+        title: format!("{}, 24,000 records a second", after_wait.title),
+        section: Section::OutputLatency,
+        load: Load::Live {
+            records: 24_000 * output_latency::SECONDS,
+        },
+        contenders: vec![
+            Contender::KeyQueues,
+            Contender::AtLeastOnce,
+            Contender::Pipelined,
+            Contender::Transactional,
+        ],
+        ..after_wait
+    }
+}
+
+pub(super) fn produce_costs_case() -> Case {
+    let [even, ..] = output_cases(0, 0);
+    Case {
+        name: "output-requests".to_owned(),
+        title: "5,000 records a second".to_owned(),
+        section: Section::ProduceCosts,
+        load: Load::Live {
+            records: 5_000 * output_latency::SECONDS,
+        },
+        ..even
+    }
+}
+
+pub(super) fn replicated_transactions_case(records: u64) -> Case {
+    let mut case = exactly_once_case(records);
+    case.name += "-3-replicas";
+    case.title = "an output for each record, three replicas".to_owned();
+    case.setup.cluster = ClusterKind::ThreeReplicas;
+    case
 }
 
 pub(super) fn exactly_once_case(records: u64) -> Case {
@@ -45,6 +167,7 @@ pub(super) fn exactly_once_case(records: u64) -> Case {
         work: Work::NoOp,
         at_once: Some(256),
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![Contender::TransactionLoop, Contender::Transactional],
     }
 }
@@ -76,6 +199,11 @@ pub(super) fn sustained_transactions_case(records: u64) -> Case {
     Case {
         name: "exactly-once-50ms-sustained".to_owned(),
         section: Section::SustainedExactlyOnce,
+        contenders: vec![
+            Contender::TransactionLoop,
+            Contender::Transactional,
+            Contender::LargeBudget,
+        ],
         ..distant_transactions_case(records)
     }
 }
@@ -117,6 +245,7 @@ pub(super) fn fold_case(name: &str, keys: u64, records: u64) -> Case {
         work: Work::NoOp,
         at_once: None,
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders,
     }
 }
@@ -130,6 +259,7 @@ pub(super) fn restore_case(records: u64) -> Case {
         work: Work::NoOp,
         at_once: None,
         round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![Contender::Poll, Contender::Restore, Contender::Restart],
     }
 }

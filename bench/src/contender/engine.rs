@@ -25,7 +25,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the engine until all records are handled or, if the task has outputs, until all are committed.
 pub(super) fn run(task: &Task) -> Measurement {
-    let builder = Keyway::builder(keyway_tests::cluster::client(&task.brokers))
+    let builder = Keyway::builder(super::client_config(task))
         .group(&task.group)
         .topics(task.topic.split(','))
         .start_at(StartAt::Earliest);
@@ -53,6 +53,10 @@ pub(super) fn run(task: &Task) -> Measurement {
         Contender::Transactional => {
             builder.commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
         }
+        Contender::LargeBudget => builder
+            .commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
+            .memory_budget(512 << 20),
+        Contender::NoLinger => builder.property("linger.ms", "0"),
         Contender::Pipelined => builder.pipeline_outputs(),
         Contender::Ledger => builder.remember_failures(),
         Contender::SingleTask => builder.single_task(),
@@ -77,7 +81,9 @@ pub(super) fn run(task: &Task) -> Measurement {
         ),
     };
     let mut measured = match task.output {
-        Some(_) if task.contender != Contender::Transactional => wait_for_acks(&engine, task),
+        Some(_) if task.contender.with_defaults() != Contender::Transactional => {
+            wait_for_acks(&engine, task)
+        }
         Some(_) if !matches!(task.work, Work::Spin(_)) => wait_for_commit(&engine, task.records),
         Some(_) => Measurement {
             full_map: Some(sample_full_map(&engine, task.records)),
@@ -134,26 +140,20 @@ pub(super) fn wait_for_commit(engine: &Engine, records: u64) -> Measurement {
     meter::measure_now()
 }
 
-/// Waits until all records are complete and committed. A contender that is too slow for that is measured over the task's
-/// seconds.
+/// Waits until all records are complete and committed.
 fn wait_for_acks(engine: &Engine, task: &Task) -> Measurement {
     let reader: BaseConsumer = loops::client(task)
         .create()
         .expect("failed to create the consumer");
-    meter::wait_until(
-        task.records,
-        task.seconds.map_or(Duration::MAX, Duration::from_secs),
-    );
-    if meter::handled_total() >= task.records {
-        let is_committed = || {
-            engine
-                .commit(COMMIT_TIMEOUT)
-                .expect("the offsets are committed");
-            let records = committed_records(&reader, &task.topic).expect("the group's offsets");
-            count::at_least(records, task.records).then_some(())
-        };
-        wait::until("all acknowledgements", COMMIT_TIMEOUT, is_committed);
-    }
+    meter::wait_for_records(task.records);
+    let is_committed = || {
+        engine
+            .commit(COMMIT_TIMEOUT)
+            .expect("the offsets are committed");
+        let records = committed_records(&reader, &task.topic).expect("the group's offsets");
+        count::at_least(records, task.records).then_some(())
+    };
+    wait::until("all acknowledgements", COMMIT_TIMEOUT, is_committed);
     meter::measure_now()
 }
 
@@ -193,6 +193,16 @@ fn with_async_handler(builder: Builder, work: Work) -> Builder {
 /// Writes the workload's outputs, each with its record's key.
 fn with_outputs(builder: Builder, topic: &str, work: Work) -> Builder {
     let topic: Arc<str> = topic.into();
+    if work.is_async() {
+        return builder.async_handler(move |record: Record| {
+            let output = Output::to(Arc::clone(&topic));
+            async move {
+                let value = record.value().unwrap_or_default();
+                work.handle_async(value).await;
+                output.key_of(&record).value(value)
+            }
+        });
+    }
     let handler = move |record: &Record| {
         let value = work.output(record.value().unwrap_or_default())?;
         Some(Output::to(Arc::clone(&topic)).key_of(record).value(value))

@@ -5,7 +5,7 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -16,11 +16,15 @@ use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, Message as _};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::output_loop::Outputs;
 use super::settings::{COMMIT_INTERVAL, CONCURRENCY, MAX_QUEUED, TUNED_FETCHING};
 use super::{Contender, Measurement, Task, Work, meter};
 
 /// The capacity of a shard's channel, in records.
 const SHARD_DEPTH: usize = 64;
+
+/// Where the async loops send a copy of each record, if the task has outputs.
+static OUTPUTS: OnceLock<Option<Outputs>> = OnceLock::new();
 
 /// Sets the fetch properties that a tuned consumer has.
 pub(crate) fn tune_fetching(client: &mut ClientConfig) -> &mut ClientConfig {
@@ -31,7 +35,7 @@ pub(crate) fn tune_fetching(client: &mut ClientConfig) -> &mut ClientConfig {
 }
 
 pub(super) fn client(task: &Task) -> ClientConfig {
-    let mut client = keyway_tests::cluster::client(&task.brokers);
+    let mut client = super::client_config(task);
     match task.contender {
         Contender::PollDefaults => &mut client,
         Contender::PollSmallFetches => tune_fetching(&mut client)
@@ -91,19 +95,27 @@ pub(super) fn run_async(task: &Task) -> Measurement {
     let consumer = &*Box::leak(Box::new(consumer));
     let (contender, work) = (task.contender, task.work);
     let at_once = task.at_once.unwrap_or(CONCURRENCY) as usize;
+    let outputs = OUTPUTS.get_or_init(|| Outputs::of(task));
     thread::spawn(move || match contender {
         Contender::Spawn => runtime.block_on(spawn_each(consumer, work, at_once)),
         Contender::Sharded => runtime.block_on(shard_by_key(consumer, work, at_once)),
         Contender::KeyQueues => runtime.block_on(queue_by_key(consumer, work, at_once)),
         _ => runtime.block_on(buffer_unordered(consumer, work, at_once)),
     });
-    meter::measure(task)
+    let measured = meter::measure(task);
+    outputs.as_ref().map_or(measured, |outputs| {
+        outputs.flush();
+        meter::measure_now()
+    })
 }
 
 async fn handle(work: Work, message: KafkaResult<BorrowedMessage<'static>>) {
     let message = message.expect("failed to consume a record");
-    work.handle_async(message.payload().unwrap_or_default())
-        .await;
+    let value = message.payload().unwrap_or_default();
+    work.handle_async(value).await;
+    if let Some(Some(outputs)) = OUTPUTS.get() {
+        outputs.send(message.key().unwrap_or_default(), value);
+    }
 }
 
 /// The loop of rdkafka's own examples. Its futures share one task, so CPU-bound handlers share one core.

@@ -20,19 +20,36 @@ mod work;
 use std::thread;
 use std::time::Duration;
 
+use rdkafka::ClientConfig;
+
 pub(crate) use self::loops::tune_fetching;
 pub(crate) use self::meter::{peak_memory, percentiles};
 pub(crate) use self::protocol::exit_at_eof;
 use self::protocol::report;
-pub use self::protocol::{Contender, Measurement, RequestRates, Task};
+pub use self::protocol::{Contender, Measurement, ProduceCosts, RequestRates, Task};
+pub(crate) use self::settings::{CONCURRENCY, MAX_QUEUED};
 pub use self::stages::STAGE;
 pub use self::work::{VALUE_BYTES, Work};
+
+/// Returns the configuration with which the task's clients reach its brokers.
+fn client_config(task: &Task) -> ClientConfig {
+    let mut client = keyway_tests::cluster::client(&task.brokers);
+    for property in &task.properties {
+        let (name, value) = property.split_once('=').expect("--property NAME=VALUE");
+        client.set(name, value);
+    }
+    client
+}
 
 /// Runs the contender, prints its measurement on stdout, and waits for EOF on stdin.
 pub fn contend(task: &Task) {
     thread::spawn(exit_at_eof);
     if let Some(topic) = &task.trickle {
         trickle::start(&task.brokers, topic);
+    }
+    if task.warm_up {
+        let records = task.records;
+        thread::spawn(move || meter::warm_up(records));
     }
     let mut measured = match task.contender {
         Contender::Poll

@@ -1,6 +1,8 @@
 //! A pipeline by hand: a poll loop that produces an output for each record. It commits the offsets once the outputs are
 //! acknowledged or, for exactly-once, in a transaction with them.
 
+use std::cell::LazyCell;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -45,7 +47,11 @@ pub(super) fn run(task: &Task) -> Measurement {
         .create();
     let consumer: BaseConsumer = consumer.expect("failed to create the consumer");
     let is_transactional = task.contender == Contender::TransactionLoop;
-    let producer = producer(task, is_transactional);
+    // Created at the first record, as Keyway's is, so that both starts are timed or neither.
+    let producer = LazyCell::new(|| {
+        meter::start_clocks();
+        producer(task, is_transactional)
+    });
     let interval = if is_transactional {
         TRANSACTION_INTERVAL
     } else {
@@ -66,12 +72,7 @@ pub(super) fn run(task: &Task) -> Measurement {
                 Instant::now()
             });
             if let Some(value) = task.work.output(message.payload().unwrap_or_default()) {
-                let key = message.key().unwrap_or_default();
-                let mut output = BaseRecord::to(topic).key(key).payload(&*value);
-                while let Err((_, rejected)) = producer.send(output) {
-                    output = rejected;
-                    thread::sleep(DRAIN_INTERVAL);
-                }
+                send(&producer, topic, message.key().unwrap_or_default(), &value);
             }
             remaining -= 1;
         }
@@ -87,8 +88,47 @@ pub(super) fn run(task: &Task) -> Measurement {
     meter::measure_now()
 }
 
+/// The producer of an async loop, whose calls enqueue their outputs and wait for no acknowledgement.
+pub(super) struct Outputs {
+    task: Task,
+    producer: OnceLock<Producer>,
+}
+
+impl Outputs {
+    /// Returns `None` for a task without outputs.
+    pub(super) fn of(task: &Task) -> Option<Self> {
+        task.output.is_some().then(|| Self {
+            task: task.clone(),
+            producer: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn send(&self, key: &[u8], value: &[u8]) {
+        let producer = self.producer.get_or_init(|| producer(&self.task, false));
+        send(
+            producer,
+            self.task.output.as_deref().unwrap_or_default(),
+            key,
+            value,
+        );
+    }
+
+    /// Waits for all acknowledgements.
+    pub(super) fn flush(&self) {
+        self.producer.get().into_iter().for_each(flush);
+    }
+}
+
+fn send(producer: &Producer, topic: &str, key: &[u8], value: &[u8]) {
+    let mut output = BaseRecord::to(topic).key(key).payload(value);
+    while let Err((_, rejected)) = producer.send(output) {
+        output = rejected;
+        thread::sleep(DRAIN_INTERVAL);
+    }
+}
+
 fn producer(task: &Task, is_transactional: bool) -> Producer {
-    let mut config = keyway_tests::cluster::client(&task.brokers);
+    let mut config = super::client_config(task);
     // Keyway's defaults, so that both write the same bytes.
     config
         .set("compression.type", "lz4")

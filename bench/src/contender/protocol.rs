@@ -86,6 +86,10 @@ pub enum Contender {
     Transactional,
     /// Keyway with an output for each record, at least once.
     AtLeastOnce,
+    /// Like `Transactional`, with a `memory_budget` of 512 MiB.
+    LargeBudget,
+    /// Like `AtLeastOnce`, with `linger.ms=0`.
+    NoLinger,
     /// Like `AtLeastOnce`, with `pipeline_outputs`.
     Pipelined,
     /// Keyway with a batch handler that flushes 50,000 records.
@@ -122,6 +126,8 @@ impl Contender {
             Contender::OutputLoop => "a hand-written produce loop",
             Contender::GatherLoop => "a hand-written gathering loop",
             Contender::AtLeastOnce => "Keyway, at least once",
+            Contender::NoLinger => "Keyway, at least once, `linger.ms=0`",
+            Contender::LargeBudget => "Keyway, transactions, `memory_budget` of 512 MiB",
             Contender::Pipelined => "Keyway, `pipeline_outputs`",
             Contender::Sink => "Keyway, batch handler",
             Contender::Async => "Keyway, async handler",
@@ -185,6 +191,28 @@ impl Contender {
             )
     }
 
+    /// Returns false for the contenders that run several records of a key at once.
+    pub fn keeps_key_order(self) -> bool {
+        !matches!(
+            self,
+            Self::Stream | Self::Spawn | Self::Unordered | Self::Arroyo
+        )
+    }
+
+    /// Returns true if a key waits for the acknowledgement of each output.
+    pub fn waits_for_acks(self) -> bool {
+        matches!(self, Self::AtLeastOnce | Self::NoLinger)
+    }
+
+    /// Returns the same contender with Keyway's default settings.
+    pub fn with_defaults(self) -> Self {
+        match self {
+            Self::NoLinger => Self::AtLeastOnce,
+            Self::LargeBudget => Self::Transactional,
+            other => other,
+        }
+    }
+
     /// Returns the contender's name on the command line.
     pub fn name(self) -> String {
         let value = self.to_possible_value().expect("no variant is skipped");
@@ -233,9 +261,47 @@ pub struct Task {
     /// Keyway's delay, in milliseconds.
     #[arg(long)]
     pub delay: Option<u64>,
+    /// RustStream's lanes, Prosody's `max_uncommitted` or Java's `messageBufferSize`.
+    #[arg(long)]
+    pub capacity: Option<u32>,
+    /// Client properties, as `NAME=VALUE`.
+    #[arg(long = "property")]
+    pub properties: Vec<String>,
+    /// Leaves the first second out of a run that handles all records, and so the start of its producer.
+    #[arg(long, action = clap::ArgAction::Set, default_value_t = false)]
+    pub warm_up: bool,
 }
 
 impl Task {
+    /// Creates a task without any option.
+    pub fn new(
+        contender: Contender,
+        brokers: &str,
+        group: String,
+        topic: &str,
+        records: u64,
+        work: Work,
+    ) -> Self {
+        Self {
+            contender,
+            brokers: brokers.to_owned(),
+            group,
+            topic: topic.to_owned(),
+            records,
+            work,
+            at_once: None,
+            output: None,
+            changelog: None,
+            trickle: None,
+            seconds: None,
+            rate: None,
+            delay: None,
+            capacity: None,
+            properties: Vec::new(),
+            warm_up: false,
+        }
+    }
+
     /// Returns the arguments of the process: the contender, then pairs of names and values.
     pub fn arguments(&self) -> Vec<String> {
         let mut all = vec![self.contender.name()];
@@ -266,6 +332,15 @@ impl Task {
         if let Some(delay) = self.delay {
             add("delay", delay.to_string());
         }
+        if let Some(capacity) = self.capacity {
+            add("capacity", capacity.to_string());
+        }
+        for property in &self.properties {
+            add("property", property.clone());
+        }
+        if self.warm_up {
+            add("warm-up", true.to_string());
+        }
         all
     }
 }
@@ -283,6 +358,14 @@ pub struct Measurement {
     /// The part of [`cpu_nanos`](Self::cpu_nanos) used by librdkafka's threads, at the resolution of the kernel's tick.
     /// 0 without `/proc`.
     pub client_cpu_nanos: u64,
+    /// The part used by the thread that schedules a Keyway member's records, at the same resolution.
+    pub member_cpu_nanos: u64,
+    /// The mean number of async calls in flight, if they were sampled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub calls: Option<f64>,
+    /// What the outputs cost the broker, if a proxy has counted that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub produce: Option<ProduceCosts>,
     /// The peak resident memory of the process; 0 without `/proc`.
     pub peak_bytes: u64,
     /// The fraction of status samples in which a full hole map blocked a partition, if the status was sampled.
@@ -299,8 +382,8 @@ pub struct Measurement {
     /// Microseconds from a record's receipt to the start of its handler, at the 50th, 99th and 99.9th percentile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_received: Option<[f64; 3]>,
-    /// Microseconds from producing a record to the start of its handler, at the same percentiles. Includes the trip
-    /// through the broker.
+    /// Microseconds from producing a record to the start of its handler, or to the reader of its output, at the same
+    /// percentiles. Includes the trips through the broker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_produced: Option<[f64; 3]>,
 }
@@ -312,6 +395,15 @@ pub struct RequestRates {
     pub commits: f64,
     /// OffsetFetch requests.
     pub polls: f64,
+}
+
+/// What a contender's outputs cost the broker.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct ProduceCosts {
+    /// Produce requests.
+    pub requests_per_second: f64,
+    /// The size of the output topic, divided by its records.
+    pub stored_bytes_per_record: f64,
 }
 
 impl Measurement {

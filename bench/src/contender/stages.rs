@@ -36,7 +36,7 @@ fn application(task: &Task) -> Application {
 }
 
 fn start(application: Application, task: &Task) -> Running {
-    let client = keyway_tests::cluster::client(&task.brokers);
+    let client = super::client_config(task);
     application.start(&client).expect("started")
 }
 

@@ -80,6 +80,7 @@ impl Work {
     /// Handles a record in an async handler.
     pub(crate) async fn handle_async(self, value: &[u8]) {
         self.start(value);
+        meter::count_started();
         match self {
             Work::Wait(time) => tokio::time::sleep(time).await,
             Work::Uneven => tokio::time::sleep(uneven_time(value)).await,

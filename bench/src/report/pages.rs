@@ -79,6 +79,7 @@ fn environment() -> Environment<'static> {
 }
 
 /// Returns each contender's median rate as `[case][contender].rate`, and its ratio to a peer as `[case][contender].to[peer]`.
+/// `member_share` is the member thread's share of the CPU time, and `member_limit` the rate at which that thread would fill a core.
 fn throughputs(cases: &[CaseResults]) -> Value {
     let mut all = Value::Null;
     for results in cases {
@@ -95,6 +96,17 @@ fn throughputs(cases: &[CaseResults]) -> Value {
                 .quartiles(index, Measurement::rate)
                 .map(|it| it.median)
                 .into();
+            let share = |it: &Measurement| it.member_cpu_nanos as f64 / it.cpu_nanos as f64;
+            let limit = |it: &Measurement| it.records as f64 * 1e9 / it.member_cpu_nanos as f64;
+            if results.entrants[index]
+                .1
+                .iter()
+                .flatten()
+                .all(|it| it.member_cpu_nanos > 0)
+            {
+                entry["member_share"] = results.quartiles(index, share).map(|it| it.median).into();
+                entry["member_limit"] = results.quartiles(index, limit).map(|it| it.median).into();
+            }
             for (peer, name) in names() {
                 if let Some(ratio) = results.ratio_to(index, peer, Measurement::rate) {
                     entry["to"][name] = format_ratios(ratio).into();
@@ -109,7 +121,7 @@ fn throughputs(cases: &[CaseResults]) -> Value {
 fn losses(cases: &[CaseResults]) -> Vec<Value> {
     let mut losses = Vec::new();
     for results in cases {
-        for (index, (entrant, _)) in results.entrants.iter().enumerate() {
+        for index in 0..results.entrants.len() {
             let rate = results.ratio(index, Measurement::rate);
             let cpu = results.ratio(index, Measurement::cpu);
             let beats =
@@ -117,7 +129,7 @@ fn losses(cases: &[CaseResults]) -> Vec<Value> {
             losses.extend(rate.zip(cpu).filter(beats).map(|(rate, cpu)| {
                 json!({
                     "case": results.case.title,
-                    "contender": entrant.title(),
+                    "contender": results.title(index),
                     "rate": rate.median,
                     "cpu": cpu.median,
                 })

@@ -50,7 +50,7 @@ impl Suite {
 }
 
 /// Those with many partitions come last, since the broker deletes them in the background.
-pub(super) const ALL: [Suite; 12] = [
+pub(super) const ALL: [Suite; 15] = [
     Suite::new("paced-scenarios", paced_scenarios).after(build_programs),
     Suite::new("postgres", postgres).after(build_programs),
     Suite::new("key-isolation", key_isolation).after(build_programs),
@@ -59,9 +59,14 @@ pub(super) const ALL: [Suite; 12] = [
     Suite::new("sagas", sagas),
     Suite::new("coordinator", coordinator),
     Suite::new("long-cases", |results| compare(results, long_cases(), 3)),
+    Suite::new("outputs", outputs),
+    Suite::new("transactions", transactions),
+    Suite::new("java", |results| {
+        compare(results, select(1_000_000, &["java-wait-1ms-256"]), 3)
+    }),
     Suite::new("distant-transactions", distant_transactions),
     Suite::new("libraries", other_libraries).after(|| libraries::program().map(drop)),
-    Suite::new("short-cases", |results| compare(results, short_cases(), 5)).after(build_programs),
+    Suite::new("short-cases", |results| compare(results, short_cases(), 3)).after(build_programs),
     Suite::new("downloads", downloads),
 ];
 
@@ -78,45 +83,66 @@ fn build_programs() -> Result<(), String> {
     Ok(())
 }
 
+/// Here and below, the sizes let each baseline run for at least two seconds.
 fn short_cases() -> Vec<Case> {
-    select(
-        1_000_000,
-        &[
-            "skewed-mild",
-            "skewed-strong",
-            "http",
-            "nothing",
-            "spin-5us",
-            "wait-1ms-256",
-            "wait-1ms-10000",
-            "wait-20ms-1024",
-            "nothing-1000-partitions",
-        ],
-    )
+    [
+        select(1_000_000, &["skewed-mild", "skewed-strong"]),
+        select(2_000_000, &["http", "spin-5us"]),
+        select(5_000_000, &["nothing", "nothing-small-batches"]),
+        select(
+            2_400_000,
+            &["wait-1ms-256", "wait-1ms-10000", "wait-20ms-1024"],
+        ),
+        select(2_800_000, &["nothing-1000-partitions"]),
+    ]
+    .concat()
 }
 
-/// Leaves out `outputs-zipf`, whose hottest key falls behind within the measured time, and the `java-` cases, whose JVM is not warm.
 fn long_cases() -> Vec<Case> {
     let full_size = [
         "sustained-10ms-away",
         "sustained-40ms-away",
         "sink",
         "large-10kb",
-        "outputs-even",
-        "outputs-16-keys",
-        "exactly-once",
-        "exactly-once-backlog",
-        "transform",
-        "filter",
-        "stages-new-keys",
     ];
     [select(1_000_000, &full_size), select(200_000, &["latency"])].concat()
 }
 
+fn outputs(results: &mut Results) -> SuiteResult {
+    let mut cases = select(
+        2_000_000,
+        &[
+            "outputs-even",
+            "outputs-48-partitions",
+            "outputs-zipf",
+            "outputs-16-keys",
+            "outputs-after-wait",
+            "outputs-small-batches",
+            "output-latency",
+            "output-requests",
+            "outputs-tls",
+        ],
+    );
+    cases.extend(select(
+        1_000_000,
+        &["outputs-3-replicas", "exactly-once-3-replicas"],
+    ));
+    compare(results, cases, 3)
+}
+
+fn transactions(results: &mut Results) -> SuiteResult {
+    let cases = [
+        select(1_000_000, &["exactly-once", "exactly-once-backlog"]),
+        select(2_400_000, &["transform", "filter"]),
+        select(4_000_000, &["stages-new-keys"]),
+    ];
+    compare(results, cases.concat(), 3)
+}
+
 fn causal(results: &mut Results) -> SuiteResult {
     let cases = [
-        select(1_000_000, &["causal-past", "causal-recent"]),
-        select(500_000, &["causal-two-members"]),
+        select(3_200_000, &["causal-past"]),
+        select(6_400_000, &["causal-recent", "causal-two-members"]),
     ];
     compare(results, cases.concat(), 3)
 }
@@ -138,7 +164,19 @@ fn distant_transactions(results: &mut Results) -> SuiteResult {
 }
 
 fn other_libraries(results: &mut Results) -> SuiteResult {
-    compare(results, of_section(Section::Libraries), 3)?;
+    let cases = [
+        select(6_000_000, &["libraries-nothing"]),
+        select(
+            4_000_000,
+            &["libraries-wait-1ms-256", "libraries-wait-20ms-1024"],
+        ),
+        select(
+            1_000_000,
+            &["libraries-skewed-mild", "libraries-skewed-strong"],
+        ),
+        select(2_000_000, &["libraries-http"]),
+    ];
+    compare(results, cases.concat(), 3)?;
     let outcomes = Crash::parse_from(["crash"]).run(Cluster::start())?;
     results.scenarios.extend([
         ("crash".to_owned(), serde_json::to_value(outcomes)?),

@@ -37,11 +37,17 @@ public final class Contender {
 
     private static final ThreadMXBean THREADS = ManagementFactory.getThreadMXBean();
 
+    /** The warm-up compares the rates of windows of this length. */
+    private static final Duration WINDOW = Duration.ofSeconds(2);
+
+    private static final int MIN_WARM_UP_WINDOWS = 5;
+
+    private static final LongAdder started = new LongAdder();
     private static final LongAdder handled = new LongAdder();
     private static final AtomicReference<Clocks> first = new AtomicReference<>();
     private static final CountDownLatch arrived = new CountDownLatch(1);
 
-    /** The number of records that warm the JVM up before the clocks start. */
+    /** With outputs, the number of records that warm the JVM up before the clocks start. */
     private static volatile long warmUp;
 
     public static void main(String[] arguments) throws Exception {
@@ -54,6 +60,10 @@ public final class Contender {
                 .consumer(PeerConsumer.consumer(options))
                 .ordering(ProcessingOrder.KEY)
                 .maxConcurrency(Integer.parseInt(options.getOrDefault("--at-once", "16")));
+        int buffer = Integer.parseInt(options.getOrDefault("--capacity", "0"));
+        if (buffer > 0) {
+            settings.messageBufferSize(buffer);
+        }
         String output = options.get("--output");
         if (output != null) {
             // With these settings it is fastest.
@@ -64,11 +74,15 @@ public final class Contender {
         }
         var processor = ParallelStreamProcessor.createEosStreamProcessor(settings.build());
         processor.subscribe(List.of(options.get("--topic").split(",")));
+        Double calls = null;
         if (output == null) {
             String[] work = options.get("--work").split(":");
             long nanos = work.length > 1 ? Long.parseLong(work[1]) * 1_000 : 0;
             processor.poll(context -> handle(work[0], nanos));
-            awaitHandled(Long.parseLong(options.get("--records")));
+            long records = Long.parseLong(options.get("--records"));
+            awaitSteadyRate(records / 4 * 3);
+            first.set(Clocks.read());
+            calls = sampleCalls(records, Duration.ofSeconds(Long.parseLong(options.getOrDefault("--seconds", "5"))));
         } else {
             processor.pollAndProduce(context -> {
                 handle("nothing", 0);
@@ -79,11 +93,12 @@ public final class Contender {
         Clocks last = Clocks.read();
         Clocks begun = first.get();
         System.out.println("{\"records\":" + (last.records - begun.records) + ",\"nanos\":" + (last.nanos - begun.nanos)
-                + ",\"cpu_nanos\":" + (last.cpuNanos - begun.cpuNanos) + "}");
+                + ",\"cpu_nanos\":" + (last.cpuNanos - begun.cpuNanos) + ",\"calls\":" + calls + "}");
         new CountDownLatch(1).await();
     }
 
     private static void handle(String work, long nanos) {
+        started.increment();
         switch (work) {
             case "nothing" -> {}
             case "spin" -> {
@@ -105,14 +120,33 @@ public final class Contender {
         handled.increment();
     }
 
-    /** Looks more often the nearer the end is. */
-    private static void awaitHandled(long records) throws InterruptedException {
-        for (long sum = handled.sum(); sum < records; sum = handled.sum()) {
-            Clocks begun = first.get();
-            double soFar = begun == null ? 0 : (System.nanoTime() - begun.nanos) / 1e6;
-            double rest = soFar * (records - sum) / Math.max(sum, 1) / 2;
-            Thread.sleep((long) Math.max(1, Math.min(50, rest)));
+    /** Waits until a window's rate is at most 2 % above the best before it, or this many records are handled. */
+    private static void awaitSteadyRate(long maxRecords) throws InterruptedException {
+        long best = 0;
+        for (int windows = 1; ; windows++) {
+            long before = handled.sum();
+            sampleCalls(maxRecords, WINDOW);
+            long count = handled.sum() - before;
+            boolean isSteady = windows >= MIN_WARM_UP_WINDOWS && count > 0 && count <= best * 1.02;
+            if (isSteady || handled.sum() >= maxRecords) {
+                return;
+            }
+            best = Math.max(best, count);
         }
+    }
+
+    /** Waits for this time or number of records, and returns the mean number of calls in flight meanwhile. */
+    private static double sampleCalls(long records, Duration time) throws InterruptedException {
+        long end = System.nanoTime() + time.toNanos();
+        long calls = 0;
+        long samples = 0;
+        do {
+            Thread.sleep(10);
+            long done = handled.sum();
+            calls += started.sum() - done;
+            samples++;
+        } while (handled.sum() < records && System.nanoTime() < end);
+        return (double) calls / samples;
     }
 
     /** Ends the process where the input ends, so that none outlives whoever started it. */
