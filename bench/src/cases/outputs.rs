@@ -202,6 +202,7 @@ pub(super) fn sustained_transactions_case(records: u64) -> Case {
         contenders: vec![
             Contender::TransactionLoop,
             Contender::Transactional,
+            Contender::OverlapOffsets,
             Contender::LargeBudget,
         ],
         ..distant_transactions_case(records)

@@ -53,7 +53,11 @@ pub(super) fn run(task: &Task) -> Measurement {
         Contender::Transactional => {
             builder.commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
         }
+        Contender::OverlapOffsets => builder
+            .commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
+            .overlap_offsets(),
         Contender::LargeBudget => builder
+            .overlap_offsets()
             .commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
             .memory_budget(512 << 20),
         Contender::NoLinger => builder.property("linger.ms", "0"),

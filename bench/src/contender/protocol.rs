@@ -86,7 +86,9 @@ pub enum Contender {
     Transactional,
     /// Keyway with an output for each record, at least once.
     AtLeastOnce,
-    /// Like `Transactional`, with a `memory_budget` of 512 MiB.
+    /// Like `Transactional`, with `overlap_offsets`.
+    OverlapOffsets,
+    /// Like `OverlapOffsets`, with a `memory_budget` of 512 MiB.
     LargeBudget,
     /// Like `AtLeastOnce`, with `linger.ms=0`.
     NoLinger,
@@ -127,7 +129,10 @@ impl Contender {
             Contender::GatherLoop => "a hand-written gathering loop",
             Contender::AtLeastOnce => "Keyway, at least once",
             Contender::NoLinger => "Keyway, at least once, `linger.ms=0`",
-            Contender::LargeBudget => "Keyway, transactions, `memory_budget` of 512 MiB",
+            Contender::OverlapOffsets => "Keyway, transactions, `overlap_offsets`",
+            Contender::LargeBudget => {
+                "Keyway, transactions, `overlap_offsets`, `memory_budget` of 512 MiB"
+            }
             Contender::Pipelined => "Keyway, `pipeline_outputs`",
             Contender::Sink => "Keyway, batch handler",
             Contender::Async => "Keyway, async handler",
@@ -208,7 +213,7 @@ impl Contender {
     pub fn with_defaults(self) -> Self {
         match self {
             Self::NoLinger => Self::AtLeastOnce,
-            Self::LargeBudget => Self::Transactional,
+            Self::OverlapOffsets | Self::LargeBudget => Self::Transactional,
             other => other,
         }
     }

@@ -144,6 +144,8 @@ pub(crate) struct Settings {
     pub(crate) transactional_id: Option<TransactionalId>,
     /// True if a lane continues while its outputs wait for their acknowledgement. Never with transactions.
     pub(crate) pipelines_outputs: bool,
+    /// True if a distant transaction may send its offsets beside its outputs.
+    pub(crate) overlaps_offsets: bool,
     pub(crate) commit_timeout: Duration,
     pub(crate) revoke_wait: Duration,
     /// The length of the membership lease, if it was set. Zero turns it off.

@@ -270,6 +270,7 @@ impl Builder {
                 },
                 transactional_id: transactional.then(|| transactional_id(&self.client)),
                 pipelines_outputs: self.pipelines_outputs && !transactional,
+                overlaps_offsets: self.overlaps_offsets,
                 commit_timeout: self.commit_timeout.min(MAX_DURATION),
                 revoke_wait,
                 lease: self.lease.map(|lease| lease.min(MAX_DURATION)),
