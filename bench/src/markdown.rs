@@ -232,6 +232,8 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
                     .flatten()
                     .filter_map(|measured| measured.calls),
             );
+            // A no-op ends before a sample can see it.
+            let calls = calls.filter(|calls| calls.median >= 0.5);
             let calls = calls.map_or(String::new(), |calls| {
                 format!(
                     " ({} calls in flight)",

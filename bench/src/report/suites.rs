@@ -83,7 +83,7 @@ fn build_programs() -> Result<(), String> {
     Ok(())
 }
 
-/// Here and below, the sizes let each baseline run for at least two seconds.
+/// Here and below, the sizes let each baseline run for about two seconds or more, with its warm-up.
 fn short_cases() -> Vec<Case> {
     [
         select(1_000_000, &["skewed-mild", "skewed-strong"]),
