@@ -9,38 +9,37 @@
 //! The member loop is generic over the cluster: [`Cluster::poll`] and the calls after it are on the hot path of every
 //! record, and static dispatch makes the trait free.
 
-pub(crate) mod barrier;
-pub(crate) mod catch_up;
+pub(crate) mod causal;
 pub(crate) mod causal_header;
+pub(crate) mod commit_builder;
+pub(crate) mod jobs;
 pub(crate) mod kafka;
 pub(crate) mod metadata;
+pub(crate) mod notify;
 pub(crate) mod owned;
 pub(crate) mod retention;
+pub(crate) mod staged;
 pub(crate) mod start_error;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::barrier::Barrier;
-use self::catch_up::Read;
-use self::kafka::causal::reader::{CausalQuery, CausalResponse};
-use self::kafka::commits::{CommitJob, KeepAliveJob, Transacted, TransactionJob};
-use self::kafka::restore::{RestoreJob, RestoreResponse};
-use self::kafka::sends::SendJob;
-use self::kafka::spawn::Defect;
-use self::kafka::topic_query::{
-    AuditResult, EndOffsets, TopicIdsFetched, TopicQuery, TopicsListed,
-};
-use self::kafka::writer::{Job, WriterReply};
+use keyway_core::CommitFinished;
+
+use self::jobs::barrier::Barrier;
+use self::jobs::catch_up::Read;
+use self::jobs::causal::{CausalQuery, CausalResponse};
+use self::jobs::commits::{CommitJob, KeepAliveJob, Transacted, TransactionJob};
+use self::jobs::restore::{RestoreJob, RestoreResponse};
+use self::jobs::topics::{AuditResult, EndOffsets, TopicIdsFetched, TopicQuery, TopicsListed};
+use self::jobs::writes::{Job, SendJob, WriterReply};
 use self::retention::Retention;
 use crate::api::hooks::Preparers;
 use crate::kafka::{
     ClientError, FetchStats, LeaveOutcome, Membership, NativeRecord, SourceEvent, Start,
     TopicPartition,
 };
-
-use keyway_core::CommitFinished;
 
 /// The connection of one group member to its cluster.
 ///
@@ -220,4 +219,11 @@ pub(crate) enum Response {
     Written(WriterReply),
     /// A background thread has panicked.
     Defect(Defect),
+}
+
+/// The panic of a background thread. Its jobs get no response.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Defect {
+    pub(crate) thread: &'static str,
+    pub(crate) panic: String,
 }

@@ -27,7 +27,7 @@ use crate::api::outcome::Outcome;
 use crate::api::record::{Message, Record, SharedRecord};
 use crate::api::stream::{LaneChannel, StreamEvent, StreamSender, Ticket, TicketId};
 use crate::base::replies::Replies;
-use crate::cluster::kafka::writer::notify_observer;
+use crate::cluster::notify::notify_observer;
 use crate::config::resolved::Settings;
 use crate::status::snapshot::Trouble;
 use crate::workers::report_outcome;

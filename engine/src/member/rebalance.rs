@@ -27,8 +27,8 @@ use crate::api::errors::stop::StopReason;
 use crate::api::hooks::Prepared;
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::commits::KeepAliveJob;
-use crate::cluster::kafka::restore::{ResolvedStart, RestoreResponse};
+use crate::cluster::jobs::commits::KeepAliveJob;
+use crate::cluster::jobs::restore::{ResolvedStart, RestoreResponse};
 use crate::kafka::{Start, TopicPartition};
 
 impl<C: Cluster> Member<C> {

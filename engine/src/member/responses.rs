@@ -6,13 +6,12 @@ use keyway_core::{CommitAnswer, CommitFinished, PartitionSlot, Timestamp};
 use super::Member;
 use super::partitions::CausalUpdate;
 use crate::api::errors::stop::StopReason;
-use crate::cluster::kafka::causal::reader::CausalResponse;
-use crate::cluster::kafka::commits::Transacted;
-use crate::cluster::kafka::restore::PRE_JOIN_ID;
-use crate::cluster::kafka::spawn::Defect;
-use crate::cluster::kafka::topic_query::{EndOffsets, TopicIdsFetched, TopicsListed};
+use crate::cluster::jobs::causal::CausalResponse;
+use crate::cluster::jobs::commits::Transacted;
+use crate::cluster::jobs::restore::PRE_JOIN_ID;
+use crate::cluster::jobs::topics::{EndOffsets, TopicIdsFetched, TopicsListed};
 use crate::cluster::metadata::encoder::log_format_change;
-use crate::cluster::{Cluster, Response};
+use crate::cluster::{Cluster, Defect, Response};
 use crate::kafka::{ClientError, OutputEnds, TopicPartition};
 
 impl<C: Cluster> Member<C> {

@@ -14,7 +14,7 @@ use crate::api::hooks::{
     LogReader, Preparation, Preparers, Visit, Visited, Work, fatal_read_error,
 };
 use crate::api::record::Record;
-use crate::cluster::barrier::{UpstreamQueries, committed_map};
+use crate::cluster::jobs::barrier::{UpstreamQueries, committed_map};
 use crate::kafka::{
     ClientError, NativeRecord, RecordParts, Timestamp, TopicId, TopicPartition, partition_of,
 };

@@ -12,7 +12,7 @@ use rdkafka::ClientConfig;
 use crate::admin::TokenSource;
 use crate::base::clock::Clock;
 use crate::base::replies::Replies;
-use crate::cluster::barrier::{Barrier, UpstreamQueries, committed_map};
+use crate::cluster::jobs::barrier::{Barrier, UpstreamQueries, committed_map};
 use crate::kafka::{AdminClient, ClientError, TopicPartition};
 
 /// The pause between polls: half of a stage's default commit interval. It also limits the rate of barriers.

@@ -19,7 +19,7 @@ use rdkafka::ClientConfig;
 use super::idle::next_job;
 use crate::admin::TokenSource;
 use crate::base::replies::Replies;
-use crate::cluster::catch_up::Read;
+use crate::cluster::jobs::catch_up::Read;
 use crate::config::resolved::Settings;
 use crate::kafka::{
     AdminClient, ClientError, LogRange, NativeRecord, Polled, Scan, configured_duration,

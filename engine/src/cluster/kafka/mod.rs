@@ -38,23 +38,26 @@ use tokio::runtime::Handle;
 
 use self::barriers::BarrierPoller;
 use self::catch_up::CatchUpConsumer;
-use self::causal::reader::{CausalQuery, CausalReader};
-use self::commits::{
-    CommitBuilder, CommitJob, CommitWork, Committer, KeepAliveJob, ReadBack, TransactionJob,
-    Transactor, TransactorState,
-};
+use self::causal::reader::CausalReader;
+use self::commits::{CommitWork, Committer, ReadBack, Transactor, TransactorState};
 use self::prepare::PreparingThreads;
-use self::restore::{RestoreJob, RestorePolicy, Restorer};
-use self::sends::{SendJob, Sends};
+use self::restore::{RestorePolicy, Restorer};
+use self::sends::Sends;
 use self::spawn::LazyThread;
-use self::topic_query::{TopicFetcher, TopicQuery};
-use self::writer::{Job, ProducerKind, Producers, TopicIdSource, Writer};
+use self::topic_query::TopicFetcher;
+use self::writer::{ProducerKind, Producers, TopicIdSource, Writer};
+use super::commit_builder::CommitBuilder;
+use super::jobs::barrier::Barrier;
+use super::jobs::catch_up::Read;
+use super::jobs::causal::CausalQuery;
+use super::jobs::commits::{CommitJob, KeepAliveJob, TransactionJob};
+use super::jobs::restore::RestoreJob;
+use super::jobs::topics::TopicQuery;
+use super::jobs::writes::{Job, SendJob};
 use crate::admin::TokenSource;
 use crate::api::context::Shared;
 use crate::api::hooks::Preparers;
 use crate::base::replies::Replies;
-use crate::cluster::barrier::Barrier;
-use crate::cluster::catch_up::Read;
 use crate::cluster::metadata::encoder::MetadataEncoder;
 use crate::cluster::metadata::runner::RiderRunner;
 use crate::cluster::owned::OwnedPartitions;

@@ -10,15 +10,11 @@ use super::writer::{FailingTopics, IDLE_POLL_INTERVAL, Producers, REPORT_POLL_IN
 use crate::api::hooks::{SendError, SendRequest};
 use crate::api::output::{PackedOutput, PackedOutputs};
 use crate::cluster::causal_header::{Stamp, send_stamped};
+use crate::cluster::jobs::writes::SendJob;
 use crate::kafka::{ClientError, DeliveryReport, NotWritten};
 
 /// How long a producer that is being replaced waits for its delivery reports. New requests wait meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-
-pub(crate) struct SendJob {
-    pub(crate) request: SendRequest,
-    pub(crate) stamp: Stamp,
-}
 
 /// A send request with messages in flight.
 struct InFlightSend {

@@ -6,15 +6,9 @@ use crossbeam_channel::{Receiver, Sender};
 
 use crate::base::panics::caught;
 use crate::base::replies::Replies;
+use crate::cluster::Defect;
 use crate::cluster::start_error::StartError;
 use crate::kafka::client_thread;
-
-/// The panic of a background thread. Its jobs get no response.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Defect {
-    pub(crate) thread: &'static str,
-    pub(crate) panic: String,
-}
 
 /// Spawns the thread `name`, which takes jobs from the returned sender and exits when that is dropped. A panic is
 /// reported through `panics`.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use keyway_core::{Epoch, PartitionSlot, Timestamp};
 
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::{EndOffsets, TopicQuery};
+use crate::cluster::jobs::topics::{EndOffsets, TopicQuery};
 use crate::kafka::{FetchStats, TopicPartition};
 use crate::member::slots::Slots;
 use crate::status::health::NotReady;

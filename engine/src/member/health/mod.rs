@@ -63,7 +63,7 @@ use crate::api::causal_status::CausalStatus;
 use crate::api::subscription::Match;
 use crate::base::metrics;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::{EndOffsets, FoundTopics, TopicIdsFetched};
+use crate::cluster::jobs::topics::{EndOffsets, FoundTopics, TopicIdsFetched};
 use crate::cluster::retention::Retention;
 use crate::config::resolved::Settings;
 use crate::kafka::{ClientError, TopicPartition, fetch_bytes};

@@ -15,7 +15,7 @@ use keyway_core::{PartitionSurvey, Timestamp};
 
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::TopicQuery;
+use crate::cluster::jobs::topics::TopicQuery;
 use crate::cluster::retention::Retention;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;

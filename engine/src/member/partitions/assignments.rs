@@ -25,7 +25,7 @@ use super::continuity::Continued;
 use crate::api::context::Fence;
 use crate::api::errors::stop::StopReason;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::restore::ResolvedStart;
+use crate::cluster::jobs::restore::ResolvedStart;
 use crate::kafka::{Start, TopicPartition};
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;

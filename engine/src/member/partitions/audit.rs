@@ -26,7 +26,7 @@ use keyway_core::Timestamp;
 
 use self::delivery::Delivery;
 use self::gap::{Gap, Repair};
-use crate::cluster::kafka::topic_query::{AuditResult, GroupOwners};
+use crate::cluster::jobs::topics::{AuditResult, GroupOwners};
 use crate::kafka::TopicPartition;
 use crate::status::snapshot::Ownership;
 

@@ -31,12 +31,10 @@ use self::blocked::{BlockedRestores, RestoredCommits};
 use self::peers::Peers;
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::causal::delivered::DeliveredPast;
-use crate::cluster::kafka::causal::reader::{
-    CausalQuery, CausalResponse, GroupQuery, GroupSnapshot, Scope,
-};
-use crate::cluster::kafka::restore::RestoreResponse;
-use crate::cluster::kafka::topic_query::TopicIdsFetched;
+use crate::cluster::causal::delivered::DeliveredPast;
+use crate::cluster::jobs::causal::{CausalQuery, CausalResponse, GroupQuery, GroupSnapshot, Scope};
+use crate::cluster::jobs::restore::RestoreResponse;
+use crate::cluster::jobs::topics::TopicIdsFetched;
 use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{ClientError, DeniedWhat, TopicPartition};
 use crate::member::gate::EngineCore;

@@ -10,7 +10,7 @@ use keyway_core::Timestamp;
 
 use super::Partitions;
 use crate::base::runbook;
-use crate::cluster::kafka::commits::KeepAliveJob;
+use crate::cluster::jobs::commits::KeepAliveJob;
 use crate::member::context::Context;
 use crate::member::slots::{SlottedPartition, without_slots};
 

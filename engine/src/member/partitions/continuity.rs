@@ -12,7 +12,7 @@ use crate::api::errors::stop::StopReason;
 use crate::api::hooks::FoldCheck;
 use crate::api::rider::Assigned;
 use crate::base::runbook;
-use crate::cluster::kafka::restore::ResolvedStart;
+use crate::cluster::jobs::restore::ResolvedStart;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;

@@ -6,7 +6,7 @@ use keyway_core::{CommitAnswer, KeepAlive, Timestamp};
 
 use super::Partitions;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::commits::{KeepAliveJob, Resend};
+use crate::cluster::jobs::commits::{KeepAliveJob, Resend};
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 

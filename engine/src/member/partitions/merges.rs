@@ -7,7 +7,7 @@ use keyway_offsets::Offset;
 use super::Partitions;
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::barrier::Barrier;
+use crate::cluster::jobs::barrier::Barrier;
 use crate::config::sequencing::Sequencing;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;

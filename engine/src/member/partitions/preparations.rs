@@ -14,7 +14,7 @@ use crate::api::rider::Assigned;
 use crate::base::panics::{PANICKED, caught};
 use crate::base::replies::Replies;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::restore::ResolvedStart;
+use crate::cluster::jobs::restore::ResolvedStart;
 use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
 

@@ -13,7 +13,7 @@ use super::Partitions;
 use crate::api::errors::stop::StopReason;
 use crate::base::metrics;
 use crate::base::runbook;
-use crate::cluster::kafka::restore::ResolvedStart;
+use crate::cluster::jobs::restore::ResolvedStart;
 use crate::config::resolved::OffsetResets;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 use keyway_offsets::Offset;
 
-use crate::cluster::kafka::topic_query::TopicIdsFetched;
+use crate::cluster::jobs::topics::TopicIdsFetched;
 use crate::kafka::{TopicId, TopicPartition};
 
 /// The interval between requests. Detecting a recreated topic, and reading its first records, may be delayed by this

@@ -34,7 +34,7 @@ use super::topic_ids;
 use crate::api::subscription::{Match, Subscription};
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuery};
+use crate::cluster::jobs::topics::{FoundTopics, TopicIdsFetched, TopicQuery};
 use crate::kafka::{ClientError, DeniedWhat};
 
 /// The delay from an assignment to the next refresh. When many members start at once, each refreshes a few times,

@@ -8,9 +8,10 @@ use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::{Offset, Progress};
 
 use crate::api::errors::stop::StopReason;
-use crate::base::{metrics, runbook};
+use crate::base::metrics;
+use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::catch_up::Read;
+use crate::cluster::jobs::catch_up::Read;
 use crate::config::key_isolation::KeyOffsetSupport;
 use crate::config::resolved::Settings;
 use crate::kafka::ClientError;

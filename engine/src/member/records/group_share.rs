@@ -6,7 +6,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::TopicQuery;
+use crate::cluster::jobs::topics::TopicQuery;
 
 /// The time between two counts of the partitions while the assignment stays the same. New partitions may all go to other
 /// members.

@@ -15,7 +15,7 @@ use crate::api::errors::stop::{CommitError, StopReason};
 use crate::api::record::Message;
 use crate::cluster::Cluster;
 use crate::cluster::causal_header::Stamp;
-use crate::cluster::kafka::commits::{CommitJob, RejectedRecord, Transacted, TransactionJob};
+use crate::cluster::jobs::commits::{CommitJob, RejectedRecord, Transacted, TransactionJob};
 use crate::cluster::metadata::encoder::MapEncoding;
 use crate::kafka::{OutputEnds, TopicPartition};
 use crate::member::context::Context;

@@ -12,7 +12,7 @@ use crate::base::log_limit::{LineKind, log};
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::causal_header::Stamp;
-use crate::cluster::kafka::writer::{DeadLetterJob, Job};
+use crate::cluster::jobs::writes::{DeadLetterJob, Job};
 use crate::kafka::ClientError;
 use crate::member::context::Context;
 

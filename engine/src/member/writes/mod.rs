@@ -28,7 +28,7 @@ use crate::api::hooks::SendRequest;
 use crate::api::record::Message;
 use crate::api::trace::OpenSpan;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::writer::{Job, PREFETCH_DISTANCE, WriterReply};
+use crate::cluster::jobs::writes::{Job, PREFETCH_DISTANCE, WriterReply};
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
 use crate::kafka::{ClientError, TopicPartition};

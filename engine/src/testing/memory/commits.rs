@@ -7,7 +7,7 @@ use keyway_offsets::Offset;
 
 use super::MemoryCluster;
 use crate::cluster::Response;
-use crate::cluster::kafka::commits::{CommitJob, KeepAliveJob, TransactionJob};
+use crate::cluster::jobs::commits::{CommitJob, KeepAliveJob, TransactionJob};
 use crate::cluster::metadata::encoder::EncodedMetadata;
 use crate::kafka::TopicPartition;
 

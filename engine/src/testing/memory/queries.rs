@@ -9,11 +9,11 @@ use keyway_offsets::Offset;
 use super::MemoryCluster;
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::LogReader;
-use crate::cluster::kafka::causal::changes::{GroupQueries, SCAN_WINDOW, topic_changes};
-use crate::cluster::kafka::causal::reader::{
+use crate::cluster::causal::changes::{GroupQueries, SCAN_WINDOW, topic_changes};
+use crate::cluster::jobs::causal::{
     CausalQuery, CausalResponse, GroupSnapshot, foreign_map, name_of,
 };
-use crate::cluster::kafka::topic_query::{
+use crate::cluster::jobs::topics::{
     AuditResult, EndOffsets, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
 };
 use crate::cluster::retention::Retention;

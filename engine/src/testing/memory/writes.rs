@@ -13,14 +13,12 @@ use crate::api::hooks::SendError;
 use crate::api::output::{PackedOutput, PackedOutputs};
 use crate::api::record::{Message, Record};
 use crate::cluster::causal_header::{Stamp, send_stamped};
-use crate::cluster::kafka::commits::{
-    RejectedRecord, Transacted, TransactionJob, dead_letter_record, in_writing_order, reject_staged,
+use crate::cluster::jobs::commits::{RejectedRecord, Transacted, TransactionJob};
+use crate::cluster::jobs::writes::{
+    DeadLetterJob, HELD_BACK, OutputsJob, SendJob, Unsent, WriterReply,
 };
-use crate::cluster::kafka::sends::SendJob;
-use crate::cluster::kafka::writer::{
-    DeadLetterJob, HELD_BACK, OutputsJob, Unsent, WriterReply, acknowledge, fail_attempt,
-    send_error_text,
-};
+use crate::cluster::notify::{acknowledge, fail_attempt, send_error_text};
+use crate::cluster::staged::{dead_letter_record, in_writing_order, reject_staged};
 use crate::kafka::{ClientError, NotWritten, TopicPartition};
 use crate::testing::letters::TestLetter;
 use crate::testing::outputs::TestOutput;

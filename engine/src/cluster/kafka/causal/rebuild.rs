@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use keyway_causal::{CarriesCauses, Causes, CausesView, Channel, GroupPartition, Position};
 
-use super::reader::GroupSnapshot;
 use crate::api::record::Message;
 use crate::base::runbook;
+use crate::cluster::jobs::causal::GroupSnapshot;
 use crate::config::causal::CausalSettings;
 use crate::kafka::{
     ClientError, GroupClient, LogRange, NativeRecord, Polled, TokenRequester, TopicPartition,

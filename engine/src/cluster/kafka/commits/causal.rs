@@ -11,11 +11,11 @@ use keyway_core::{CommitAnswer, CommitPlan, PartitionPlan};
 use keyway_offsets::HoleMap;
 use keyway_rider::MapFormat;
 
-use super::plain::{
-    CommitJob, Committer, IndexedOutcomes, RequestOffsets, classify_response, count_errors,
-};
+use super::plain::{Committer, IndexedOutcomes, RequestOffsets, classify_response, count_errors};
+use crate::cluster::jobs::commits::CommitJob;
 use crate::cluster::metadata::encoder::{EncodedMetadata, MapEncoding, Omission, Trim};
-use crate::kafka::{self, ClientError};
+use crate::kafka;
+use crate::kafka::ClientError;
 
 impl Committer {
     /// Sends the partitions at the indexes `changed`. Replaces the metadata of those that have to be trimmed.

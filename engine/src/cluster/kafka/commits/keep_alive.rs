@@ -12,38 +12,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{CommitAnswer, KeepAlive, Timestamp};
+use keyway_core::CommitAnswer;
 
-use crate::cluster::owned::{AssignmentId, OwnedPartitions, StoredCommit};
-use crate::kafka::{ClientError, CommitOffset, Committed, GroupClient, TopicId, TopicPartition};
+use crate::cluster::jobs::commits::{KeepAliveJob, Resend};
+use crate::cluster::owned::OwnedPartitions;
+use crate::kafka::{ClientError, CommitOffset, Committed, GroupClient};
 
 /// The timeout of the request for topic ids. Ordinary commits wait meanwhile.
 const TOPIC_ID_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A keep-alive commit, sent to the commit thread and returned with its results.
-#[derive(Debug)]
-pub(crate) struct KeepAliveJob {
-    pub(crate) plan: KeepAlive,
-    pub(crate) parts: Vec<Resend>,
-    pub(crate) sent_at: Timestamp,
-    /// True if the coordinator has responded to the check of a partition that will be retried,
-    /// whether or not a commit followed.
-    pub(crate) has_reached_coordinator: bool,
-}
-
-/// One partition of a keep-alive.
-#[derive(Debug)]
-pub(crate) struct Resend {
-    pub(crate) assignment: AssignmentId,
-    pub(crate) name: TopicPartition,
-    /// The id that the topic must still have, if it is known.
-    pub(crate) topic_id: Option<TopicId>,
-    pub(crate) commit: StoredCommit,
-    /// The commit result; [`CommitAnswer::Repeat`] until the commit is sent.
-    pub(crate) result: CommitAnswer,
-    /// The offset of another client's commit, if the keep-alive has yielded to one.
-    pub(crate) foreign_offset: Option<i64>,
-}
 
 impl Resend {
     pub(super) fn offset(&self) -> CommitOffset<'_> {
@@ -53,19 +29,6 @@ impl Resend {
             leader_epoch: self.commit.leader_epoch,
             metadata: &self.commit.metadata,
         }
-    }
-
-    /// Yields if this commit of the group is another client's progress. Returns true if so.
-    pub(crate) fn yield_to(
-        &mut self,
-        offset: i64,
-        metadata: &[u8],
-        owned: &OwnedPartitions,
-    ) -> bool {
-        if owned.is_foreign(self.assignment, offset, metadata) {
-            (self.result, self.foreign_offset) = (CommitAnswer::Superseded, Some(offset));
-        }
-        self.foreign_offset.is_some()
     }
 
     fn fail(&mut self, error: &ClientError, owned: &OwnedPartitions) {

@@ -19,89 +19,21 @@ mod read_back;
 mod tests;
 mod transactions;
 
-use std::sync::Arc;
+use keyway_core::CommitAnswer;
 
-use keyway_core::{CommitAnswer, CommitPlan, PartitionPlan};
-
-pub(crate) use self::keep_alive::{KeepAliveJob, Resend};
-pub(crate) use self::plain::{CommitJob, Committer};
+pub(crate) use self::plain::Committer;
 pub(crate) use self::read_back::ReadBack;
-pub(crate) use self::transactions::{
-    RejectedRecord, Transacted, TransactionJob, Transactor, TransactorState, dead_letter_record,
-    in_writing_order, reject_staged,
-};
-use crate::api::observer::Observer;
+pub(crate) use self::transactions::{Transactor, TransactorState};
 use crate::base::metrics;
-use crate::base::panics::guarded;
 use crate::base::runbook;
-use crate::cluster::metadata::encoder::{EncodedMetadata, MapEncoding, MetadataEncoder};
-use crate::cluster::owned::OwnedPartitions;
-use crate::kafka::{CommitCode, CommitOffset, NotSent, TopicPartition};
+use crate::cluster::jobs::commits::KeepAliveJob;
+use crate::kafka::{CommitCode, NotSent, TopicPartition};
 
 /// A job of a commit thread.
 #[derive(Debug)]
 pub(crate) enum CommitWork<J> {
     Plan(J),
     KeepAlive(KeepAliveJob),
-}
-
-/// Turns a commit plan into the offsets and metadata to commit.
-pub(crate) struct CommitBuilder {
-    pub(crate) owned: Arc<OwnedPartitions>,
-    pub(crate) observer: Option<Arc<dyn Observer>>,
-    pub(crate) encoder: MetadataEncoder,
-}
-
-impl CommitBuilder {
-    /// Builds the offset metadata for each partition of `plan`. Returns `None` if the plan must not be committed.
-    pub(crate) fn build_metadata(
-        &mut self,
-        plan: &CommitPlan,
-        names: &[TopicPartition],
-        encoding: &MapEncoding,
-    ) -> Option<Vec<EncodedMetadata>> {
-        let owned = &self.owned;
-        let encoded = self.encoder.encode(plan, names, encoding, owned)?;
-        for (part, encoded) in plan.partitions.iter().zip(&encoded) {
-            if !encoded.is_unchanged {
-                owned.record_sent(part, &encoded.text.text);
-            }
-        }
-        Some(encoded)
-    }
-
-    /// Records that a partition's commit was stored, and notifies the observer.
-    pub(crate) fn record_stored(
-        &self,
-        plan: &CommitPlan,
-        part: &PartitionPlan,
-        encoded: &EncodedMetadata,
-        offset: &CommitOffset<'_>,
-    ) {
-        self.owned.record_stored(part, &encoded.rider, offset);
-        if let Some(omission) = encoded.omission {
-            self.owned.record_omission(omission, offset);
-        }
-        encoded.record_stored(&offset.tp, &plan.limits);
-        if let Some(observer) = &self.observer {
-            guarded(|| observer.committed(&offset.tp, offset.offset, offset.metadata));
-        }
-    }
-}
-
-impl EncodedMetadata {
-    pub(crate) fn offset<'m>(
-        &'m self,
-        part: &PartitionPlan,
-        name: &TopicPartition,
-    ) -> CommitOffset<'m> {
-        CommitOffset {
-            tp: name.clone(),
-            offset: part.map.base().get(),
-            leader_epoch: part.leader_epoch,
-            metadata: &self.text.text,
-        }
-    }
 }
 
 fn classify_not_sent(why: &NotSent) -> CommitAnswer {

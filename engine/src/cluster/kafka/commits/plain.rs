@@ -14,24 +14,16 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PlannedRider};
 
-use super::{
-    CommitBuilder, CommitWork, KeepAliveJob, ReadBack, Resend, classify, classify_code,
-    classify_not_sent, count_rejection,
-};
+use super::{CommitWork, ReadBack, classify, classify_code, classify_not_sent, count_rejection};
 use crate::base::clock::Clock;
 use crate::base::replies::Replies;
 use crate::base::runbook;
-use crate::cluster::metadata::encoder::{EncodedMetadata, MapEncoding};
+use crate::cluster::commit_builder::CommitBuilder;
+use crate::cluster::jobs::commits::{CommitJob, KeepAliveJob, Resend};
+use crate::cluster::metadata::encoder::EncodedMetadata;
 use crate::cluster::owned::AssignmentId;
-use crate::kafka::{self, ClientError, CommitOffset, GroupClient, NotSent, TopicPartition};
-
-/// A commit plan with the names of its partitions, in the plan's order.
-#[derive(Debug)]
-pub(crate) struct CommitJob {
-    pub(crate) plan: CommitPlan,
-    pub(crate) names: Vec<TopicPartition>,
-    pub(crate) encoding: MapEncoding,
-}
+use crate::kafka;
+use crate::kafka::{ClientError, CommitOffset, GroupClient, NotSent};
 
 /// The thread that commits offsets.
 pub(crate) struct Committer {

@@ -12,10 +12,12 @@ use keyway_core::{
 use keyway_offsets::{HoleMap, Limits, Offset, OffsetRange};
 use keyway_rider::Rider;
 
-use super::{CommitBuilder, CommitJob, CommitWork, Committer, ReadBack};
+use super::{CommitWork, Committer, ReadBack};
 use crate::api::rider::RiderSettings;
 use crate::base::clock::Clock;
 use crate::base::replies::Replies;
+use crate::cluster::commit_builder::CommitBuilder;
+use crate::cluster::jobs::commits::CommitJob;
 use crate::cluster::kafka::spawn;
 use crate::cluster::metadata::encoder::MetadataEncoder;
 use crate::cluster::metadata::runner::RiderRunner;

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use keyway_core::PartitionSlot;
 
+use super::BACKOFF;
 use super::topic_ids::TOPIC_ID_WAIT;
-use super::{Assigned, BACKOFF, ResolvedStart};
 use crate::api::errors::stop::StopReason;
+use crate::cluster::jobs::restore::{Assigned, ResolvedStart};
 use crate::kafka::{ClientError, TopicPartition};
 
 /// How long partitions with a resolved start offset wait for the other partitions of their restore job.

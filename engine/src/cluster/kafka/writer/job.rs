@@ -14,42 +14,8 @@ use crate::api::dead_letters::{DeadLetters, Origin};
 use crate::api::output::PackedOutputs;
 use crate::api::record::{Message, Record};
 use crate::cluster::causal_header::Stamp;
+use crate::cluster::jobs::writes::{DeadLetterJob, Job, OutputsJob};
 use crate::kafka::{ClientError, NotWritten, Producer};
-
-/// A record's outputs, or its dead letter, to be written.
-#[derive(Debug)]
-pub(crate) enum Job {
-    Outputs(OutputsJob),
-    DeadLetter(Box<DeadLetterJob>),
-}
-
-/// The outputs of a record.
-#[derive(Debug)]
-pub(crate) struct OutputsJob {
-    pub(crate) sending: Sending<Message>,
-    pub(crate) outputs: PackedOutputs,
-    pub(crate) stamp: Stamp,
-}
-
-/// A dead letter.
-#[derive(Debug)]
-pub(crate) struct DeadLetterJob {
-    pub(crate) letter: DeadLetter<Message>,
-    pub(crate) to: DeadLetters,
-    pub(crate) origin: Origin,
-    pub(crate) stamp: Stamp,
-}
-
-/// Outputs or a dead letter that could not be sent. The variant says what happens next.
-#[derive(Debug)]
-pub(crate) enum Unsent {
-    /// The outputs were rejected, so their record's attempt has failed.
-    Outputs(Sending<Message>),
-    /// The writer resends the outputs or the dead letter, without calling the handler again.
-    Again { at: TaskRef, is_dead_letter: bool },
-    /// The dead letter's record belongs to a partition that was revoked or lost.
-    RevokedDeadLetter(DeadLetter<Message>),
-}
 
 /// A job from its first message to its last delivery report.
 #[derive(Debug)]
@@ -120,32 +86,6 @@ pub(super) enum JobOutcome {
 pub(super) enum Written {
     Outputs(Sending<Message>),
     DeadLetter(DeadLetter<Message>, DeadLetters),
-}
-
-impl Job {
-    /// Creates a job from a record's outputs.
-    pub(crate) fn outputs(sending: Sending<Message>, stamp: Stamp) -> Self {
-        Job::Outputs(OutputsJob {
-            outputs: sending.payload.take_outputs(),
-            stamp,
-            sending,
-        })
-    }
-
-    pub(super) fn at(&self) -> &TaskRef {
-        match self {
-            Job::Outputs(job) => &job.sending.at,
-            Job::DeadLetter(job) => &job.letter.at,
-        }
-    }
-
-    /// Returns the outputs; none for a dead letter.
-    pub(super) fn output_list(&self) -> Option<&PackedOutputs> {
-        match self {
-            Job::Outputs(job) => Some(&job.outputs),
-            Job::DeadLetter(_) => None,
-        }
-    }
 }
 
 impl Content {

@@ -9,8 +9,8 @@ use std::collections::hash_map::Entry;
 use foldhash::HashMap;
 use keyway_core::{LaneIndex, Sending};
 
-use super::job::{Job, OutputsJob};
 use crate::api::record::Message;
+use crate::cluster::jobs::writes::{Job, OutputsJob};
 
 pub(super) enum SendLanes {
     /// A lane's outputs are sent one record at a time. Holds the lanes whose outputs are being sent, each with the jobs that wait

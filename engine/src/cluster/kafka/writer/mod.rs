@@ -27,13 +27,11 @@
 //! - `producers`: the producer, and its replacement
 //! - `batches`: in-flight limits, and smaller batches after a rejection
 //! - `topics`: topics that reject messages
-//! - `notify`: replies to the core and calls to the observer
 
 mod batches;
 mod job;
 mod lanes;
 mod messages;
-mod notify;
 mod outcomes;
 mod overdue;
 mod producers;
@@ -56,12 +54,8 @@ use tokio::runtime::Handle;
 
 pub(crate) use self::batches::Batches;
 use self::job::ActiveJob;
-pub(crate) use self::job::{DeadLetterJob, Job, OutputsJob, Unsent};
 use self::lanes::SendLanes;
 pub(crate) use self::messages::Messages;
-pub(crate) use self::notify::{
-    WriterReply, acknowledge, fail_attempt, notify_observer, record_failure, send_error_text,
-};
 pub(crate) use self::producers::{ProducerKind, Producers};
 use self::purge::{PURGE_INTERVAL, Purge};
 use self::queues::{JobId, Queues};
@@ -73,6 +67,7 @@ use crate::api::observer::Observer;
 use crate::api::output::PackedOutputs;
 use crate::api::record::Message;
 use crate::base::replies::Replies;
+use crate::cluster::jobs::writes::{Job, PREFETCH_DISTANCE, WriterReply};
 use crate::cluster::owned::OwnedPartitions;
 use crate::kafka::{
     ClientError, DeliveryReport, NotWritten, ProducerWaker, TokenProvider, has_no_linger,
@@ -105,12 +100,6 @@ const RESEND_BACKOFF: RetryPolicy = RetryPolicy {
     attempts: None,
     exhausted: Exhausted::Hold,
 };
-
-/// The error for outputs that were not sent because an earlier record failed.
-pub(crate) const HELD_BACK: &str = "an earlier record of its key is being retried, and outputs are sent in the order of their records";
-
-/// How many records ahead each level of their data is prefetched. Thousands are in flight, so they leave the cache.
-pub(crate) const PREFETCH_DISTANCE: usize = 4;
 
 /// For how many delivery reports the jobs are looked up in one loop, so that their cache misses overlap.
 const REPORTS_PER_PREFETCH: usize = 32;

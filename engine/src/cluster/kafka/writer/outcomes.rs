@@ -6,11 +6,10 @@ use keyway_core::{Sending, TaskRef};
 
 use super::job::{ActiveJob, JobOutcome, Written};
 use super::queues::JobId;
-use super::{
-    HELD_BACK, RESEND_BACKOFF, Unsent, Writer, WriterReply, acknowledge, fail_attempt,
-    notify_observer, send_error_text,
-};
+use super::{RESEND_BACKOFF, Writer};
 use crate::api::record::Message;
+use crate::cluster::jobs::writes::{HELD_BACK, Unsent, WriterReply};
+use crate::cluster::notify::{acknowledge, fail_attempt, notify_observer, send_error_text};
 use crate::kafka::{ClientError, NotWritten};
 
 const PARTITION_REVOKED: &str =

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keyway_core::Timestamp;
 
-use crate::cluster::kafka::topic_query::GroupOwners;
+use crate::cluster::jobs::topics::GroupOwners;
 use crate::kafka::TopicPartition;
 
 /// Repairs end once a gap has survived this many rebalances, whoever started them, since each disturbs the whole group.

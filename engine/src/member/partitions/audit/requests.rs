@@ -7,7 +7,7 @@ use keyway_core::Timestamp;
 use super::{Activity, MemberView, Repair};
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::{AuditResult, TopicQuery};
+use crate::cluster::jobs::topics::{AuditResult, TopicQuery};
 use crate::kafka::TopicPartition;
 use crate::member::context::{Context, warn_on_error};
 use crate::member::gate::EngineCore;

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use crate::cluster::kafka::causal::reader::{CommitOrder, GroupSnapshot};
-use crate::cluster::kafka::restore::RestoreResponse;
+use crate::cluster::jobs::causal::{CommitOrder, GroupSnapshot};
+use crate::cluster::jobs::restore::RestoreResponse;
 use crate::kafka::TopicPartition;
 
 /// The commits with which partitions are restored.

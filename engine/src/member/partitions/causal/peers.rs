@@ -12,7 +12,7 @@ use keyway_core::Timestamp;
 use keyway_rider::descriptor::StateDescriptor;
 
 use crate::base::runbook;
-use crate::cluster::kafka::causal::reader::GroupSnapshot;
+use crate::cluster::jobs::causal::GroupSnapshot;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
 /// Long enough for the new owners of a rebalance to have committed.

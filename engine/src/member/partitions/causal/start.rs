@@ -11,9 +11,9 @@ use keyway_core::Restored;
 use super::CausalRequests;
 use crate::api::errors::stop::StopReason;
 use crate::base::runbook;
-use crate::cluster::kafka::causal::delivered::Delivered;
-use crate::cluster::kafka::causal::reader::GroupSnapshot;
-use crate::cluster::kafka::restore::ResolvedStart;
+use crate::cluster::causal::delivered::Delivered;
+use crate::cluster::jobs::causal::GroupSnapshot;
+use crate::cluster::jobs::restore::ResolvedStart;
 use crate::kafka::TopicPartition;
 
 impl CausalRequests {

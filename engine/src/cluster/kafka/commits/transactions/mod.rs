@@ -35,28 +35,23 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use keyway_core::internal::TransactionEnd;
-use keyway_core::{
-    CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Staged, TaskRef, Transaction,
-};
+use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Staged, Transaction};
 
 use self::attempt::TransactionPartition;
 use self::overlap::Overlap;
 use self::staged::StagedWrites;
-pub(crate) use self::staged::{dead_letter_record, in_writing_order, reject_staged};
-use super::{CommitBuilder, CommitWork, KeepAliveJob, ReadBack, classify};
+use super::{CommitWork, ReadBack, classify};
 use crate::api::context::Shared;
-use crate::api::dead_letters::{DeadLetters, Origin};
 use crate::api::record::Message;
 use crate::base::metrics;
 use crate::base::replies::Replies;
 use crate::base::runbook;
-use crate::cluster::causal_header::Stamp;
+use crate::cluster::commit_builder::CommitBuilder;
+use crate::cluster::jobs::commits::{KeepAliveJob, RejectedRecord, Transacted, TransactionJob};
 use crate::cluster::kafka::writer::{Batches, FailingTopics, Producers};
-use crate::cluster::metadata::encoder::{EncodedMetadata, MapEncoding};
+use crate::cluster::metadata::encoder::EncodedMetadata;
 use crate::cluster::owned::AssignmentId;
-use crate::kafka::{
-    ClientError, CommitOffset, GroupClient, NotWritten, OutputEnds, StepError, TopicPartition,
-};
+use crate::kafka::{ClientError, CommitOffset, GroupClient, OutputEnds, StepError, TopicPartition};
 
 /// The interval between two checks for the outcome of a transaction.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -67,34 +62,8 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The min interval between two warnings about failing transactions.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A transaction to run, with the names of its partitions in plan order.
-pub(crate) struct TransactionJob {
-    pub(crate) transaction: Transaction<Message>,
-    pub(crate) names: Vec<TopicPartition>,
-    pub(crate) encoding: MapEncoding,
-    /// The dead letter topic of each partition.
-    pub(crate) letters: Vec<Option<DeadLetters>>,
-    pub(crate) origin: Origin,
-    pub(crate) stamp: Stamp,
-    /// True if records are written as they were staged, instead of partition by partition.
-    pub(crate) keeps_staging_order: bool,
-}
-
 /// The jobs of a [`Transactor`].
 type Jobs = Receiver<CommitWork<TransactionJob>>;
-
-/// The result of a transaction.
-#[derive(Debug)]
-pub(crate) struct Transacted {
-    pub(crate) end: TransactionEnd<Message>,
-    /// The messages that brokers rejected.
-    pub(crate) rejections: Vec<RejectedRecord>,
-    /// Topics that had rejected messages and accept them again.
-    pub(crate) recovered: Vec<String>,
-    /// True if the transaction failed for lack of a response rather than with a broker error.
-    pub(crate) got_no_response: bool,
-    pub(crate) ends: OutputEnds,
-}
 
 impl Transacted {
     fn not_begun(plan: &CommitPlan, staged: Vec<Vec<Staged<Message>>>) -> Self {
@@ -106,14 +75,6 @@ impl Transacted {
             ends: OutputEnds::new(),
         }
     }
-}
-
-/// A record with a message that a broker rejected permanently.
-#[derive(Debug)]
-pub(crate) struct RejectedRecord {
-    pub(crate) at: TaskRef,
-    pub(crate) is_dead_letter: bool,
-    pub(crate) failure: NotWritten,
 }
 
 /// The thread that runs transactions.

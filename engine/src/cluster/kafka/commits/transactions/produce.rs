@@ -6,14 +6,16 @@ use std::time::{Duration, Instant};
 
 use keyway_core::{Carried, CommitAnswer, Staged};
 
-use super::staged::{StagedMessages, StagedWrites, dead_letter_record, reject_staged, topics_of};
-use super::{POLL_INTERVAL, RejectedRecord, Transactor};
+use super::staged::{StagedMessages, StagedWrites, topics_of};
+use super::{POLL_INTERVAL, Transactor};
 use crate::api::dead_letters::DeadLetters;
 use crate::api::record::Message;
 use crate::base::panics::guarded;
-use crate::cluster::kafka::writer::{
-    Batches, Messages, PREFETCH_DISTANCE, Producers, send_error_text,
-};
+use crate::cluster::jobs::commits::RejectedRecord;
+use crate::cluster::jobs::writes::PREFETCH_DISTANCE;
+use crate::cluster::kafka::writer::{Batches, Messages, Producers};
+use crate::cluster::notify::send_error_text;
+use crate::cluster::staged::{dead_letter_record, reject_staged};
 use crate::kafka::{ClientError, DeliveryReport, DeniedWhat, NotWritten, PurgeScope};
 
 /// The number of records to produce between two polls for delivery reports.

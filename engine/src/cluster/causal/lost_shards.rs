@@ -8,8 +8,8 @@ use keyway_causal::{Channel, GroupPartition, TopicId};
 use keyway_rider::descriptor::TopicList;
 
 use super::changes::{Described, GroupQueries, fingerprint_of};
-use super::reader::{GroupQuery, GroupSnapshot};
 use crate::base::runbook;
+use crate::cluster::jobs::causal::{GroupQuery, GroupSnapshot};
 use crate::kafka::ClientError;
 
 /// Returns a partition whose descriptor shows the loss. `latest` has the commits of the latest epoch.

@@ -3,40 +3,13 @@
 use std::sync::Arc;
 
 use keyway_core::internal::Acknowledged;
-use keyway_core::{DeadLetter, ErrorKind, Sending, TaskRef};
+use keyway_core::{ErrorKind, Sending, TaskRef};
 
-use super::Unsent;
 use crate::api::context::Shared;
 use crate::api::observer::Observer;
 use crate::api::record::{Message, Record};
 use crate::base::panics::guarded;
-use crate::kafka::{ClientError, NotWritten};
-
-/// The writer's result for one or more records.
-#[derive(Debug)]
-pub(crate) enum WriterReply {
-    /// All outputs of these records were acknowledged.
-    Acknowledged {
-        sent: Vec<Acknowledged<Message>>,
-        /// Topics that had rejected outputs and accept them again.
-        recovered: Vec<String>,
-    },
-    /// Outputs or a dead letter could not be sent.
-    Failed {
-        sending: Unsent,
-        failure: NotWritten,
-    },
-    /// Outputs were not sent because those of an earlier record in their lane failed.
-    NotSent(Sending<Message>),
-    /// This record's dead letter was acknowledged.
-    DeadLetterWritten(TaskRef),
-    /// A dead letter could not be written.
-    DeadLetterFailed {
-        letter: DeadLetter<Message>,
-        topic: Arc<str>,
-        error: ClientError,
-    },
-}
+use crate::kafka::NotWritten;
 
 /// Returns the error of an attempt whose output could not be written.
 pub(crate) fn send_error_text(failure: &NotWritten) -> String {

@@ -16,11 +16,11 @@ use keyway_causal::{
 use keyway_offsets::{HoleMap, Offset};
 
 use super::changes::GroupQueries;
-use super::reader::{GroupSnapshot, Scope, name_of};
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::{LogReader, Visited};
 use crate::api::record::Record;
 use crate::base::runbook;
+use crate::cluster::jobs::causal::{GroupSnapshot, Scope, name_of};
 use crate::kafka::{ClientError, TopicPartition};
 
 /// The delivered past of each joining partition that has one.

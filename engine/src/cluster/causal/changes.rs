@@ -19,9 +19,9 @@ use keyway_rider::descriptor::{GatedTopics, StateDescriptor, TopicList, fingerpr
 
 use super::delivered::{DeliveredPast, Joining, delivered_past};
 use super::lost_shards::{lost_shards, topics_with_shards};
-use super::reader::{GroupQuery, GroupSnapshot};
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::LogReader;
+use crate::cluster::jobs::causal::{GroupQuery, GroupSnapshot};
 use crate::kafka::ClientError;
 
 /// How many offsets are read on either side of a commit. Stamps grow with time, so older records seldom name later causes, and
