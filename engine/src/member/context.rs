@@ -10,16 +10,19 @@ use crate::api::observer::Observer;
 use crate::base::log_limit::LineKind;
 use crate::base::panics::guarded;
 use crate::base::runbook;
+use crate::cluster::owned::OwnedPartitions;
 use crate::kafka::{ClientError, TopicPartition};
 use crate::status::snapshot::{Event, Trouble};
 
 /// The max number of partitions that a status event lists by name.
 const MAX_LISTED_PARTITIONS: usize = 4;
 
-/// Partition names, the clock, and the sinks for observer callbacks and status events.
+/// The assignments, the clock, and the sinks for observer callbacks and status events.
 pub(crate) struct Context {
     pub(super) slots: Slots,
     pub(super) shared: Arc<Shared>,
+    /// The assignments as the commit threads see them.
+    pub(super) owned: Arc<OwnedPartitions>,
     observer: Option<Arc<dyn Observer>>,
     /// Status events recorded since the last snapshot.
     events: Vec<Event>,
@@ -31,11 +34,13 @@ impl Context {
     pub(super) fn new(
         slots: Slots,
         shared: Arc<Shared>,
+        owned: Arc<OwnedPartitions>,
         observer: Option<Arc<dyn Observer>>,
     ) -> Self {
         Self {
             slots,
             shared,
+            owned,
             observer,
             events: Vec::new(),
             incidents: Vec::new(),

@@ -142,7 +142,7 @@ impl<C: Cluster> Member<C> {
 
     /// Finishes the revoke in progress once it has nothing more to wait for, and rejoins the group when that is due.
     pub(super) fn poll_rebalance(&mut self, now: Timestamp) {
-        if let Some(revoked) = self.partitions.poll_revoke(&mut self.core, now) {
+        if let Some(revoked) = self.partitions.poll_revoke(&mut self.core, &self.cx, now) {
             self.finish_revoke(&revoked, now);
         }
         if !self.shutdown.is_in_progress() {

@@ -34,13 +34,14 @@ impl<C: Cluster> Member<C> {
                 self.partitions.on_keep_alive_response(
                     &mut self.core,
                     &mut self.cluster,
+                    &self.cx,
                     &job,
                     now,
                 );
             }
             Response::MetadataNotStored(partition) => {
-                self.partitions.on_metadata_not_stored();
-                self.partitions.renew_lease(&mut self.core, now);
+                self.cx.owned.distrust_metadata();
+                self.partitions.renew_lease(&mut self.core, &self.cx, now);
                 let result =
                     self.writes
                         .on_metadata_not_stored(&mut self.core, &self.cx, partition, now);
@@ -127,7 +128,7 @@ impl<C: Cluster> Member<C> {
         self.partitions
             .report_omissions(&mut self.core, &mut self.cx, now);
         let hook_error = self.writes.notify_stored(&self.cx, finished, ends).err();
-        if let Some(reason) = hook_error.or_else(|| self.partitions.take_encode_error()) {
+        if let Some(reason) = hook_error.or_else(|| self.cx.owned.encode_error().take()) {
             self.stop_without_commit(reason, now);
         }
     }
@@ -135,15 +136,15 @@ impl<C: Cluster> Member<C> {
     fn on_commit_response(&mut self, finished: &CommitFinished, now: Timestamp) {
         self.writes.end_commit_span(&self.cx, finished, &[]);
         self.health.on_commit_finished(finished);
-        self.partitions.on_commit_response(finished, now);
+        self.partitions.on_commit_response(&self.cx, finished, now);
         self.notify_stored(finished, &OutputEnds::new(), now);
         self.partitions
-            .end_supplied_riders(&mut self.core, finished, false, now);
+            .end_supplied_riders(&mut self.core, &self.cx, finished, false, now);
         let mut parts = finished.partitions.iter();
         if parts.all(|part| part.answer != CommitAnswer::Unknown) {
             self.partitions.on_coordinator_response();
         }
-        self.partitions.renew_lease(&mut self.core, now);
+        self.partitions.renew_lease(&mut self.core, &self.cx, now);
         let format = self.core.map_format();
         self.core.commit_finished(finished, now);
         log_format_change(format, self.core.map_format());
@@ -158,14 +159,19 @@ impl<C: Cluster> Member<C> {
         self.partitions
             .advance_changelogs(&self.cx, &response.end.finished, &response.ends);
         self.notify_stored(&response.end.finished, &response.ends, now);
-        self.partitions
-            .end_supplied_riders(&mut self.core, &response.end.finished, true, now);
+        self.partitions.end_supplied_riders(
+            &mut self.core,
+            &self.cx,
+            &response.end.finished,
+            true,
+            now,
+        );
         self.writes
             .on_transaction_finished(&self.cx, &mut response, now);
         if !response.got_no_response {
             self.partitions.on_coordinator_response();
         }
-        self.partitions.renew_lease(&mut self.core, now);
+        self.partitions.renew_lease(&mut self.core, &self.cx, now);
         let format = self.core.map_format();
         self.core.transaction_ended(&mut response.end, now);
         log_format_change(format, self.core.map_format());

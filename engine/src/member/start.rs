@@ -53,12 +53,12 @@ impl<C: Cluster> Member<C> {
             refresh_schedule,
             seed,
         } = parts;
-        let mut cx = Context::new(Slots::new(settings), shared, observer);
+        let mut cx = Context::new(Slots::new(settings), shared, owned, observer);
         let config = core_config::<C>(settings, &pools, &cx, seed);
         let mut core = Core::with_config(config, leases, new_gate(settings), cx.now());
         let records = Records::new(settings, &mut core, pools, reports, seed);
         let prepared = inbox.sender().replies(Inbound::Prepared);
-        let partitions = Partitions::new::<C>(settings, owned, refresh_schedule, prepared);
+        let partitions = Partitions::new::<C>(settings, refresh_schedule, prepared);
         let now = cx.now();
         let health = HealthMonitor::new(settings, &cx, now);
         cx.record_event("started", "the engine has started".to_owned());

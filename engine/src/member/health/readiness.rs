@@ -51,8 +51,9 @@ impl<C> SnapshotBuilder<'_, C> {
         if !denied.is_empty() {
             not_ready.push(NotReady::CommitDenied { partitions: denied });
         }
-        not_ready.extend(partitions.not_ready_commits_overdue(view.core, cx, now));
-        not_ready.extend(partitions.not_ready_lease_expired(view.core, now));
+        let partition = |slot| cx.slots.partition(slot).clone();
+        not_ready.extend(cx.owned.overdue(view.core.due_commits(), partition, now));
+        not_ready.extend(partitions.not_ready_lease_expired(view.core, cx, now));
         let is_open = |circuit| CircuitStatus::of(circuit, now).holds();
         let routes = core.routes.iter();
         let open: Vec<_> = routes

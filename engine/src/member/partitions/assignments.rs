@@ -124,7 +124,7 @@ impl Partitions {
         }
         cx.slots.set_epoch(slot, Some(epoch));
         cx.slots.set_start(slot, core.base(slot).get());
-        self.owned.add(
+        cx.owned.add(
             slot,
             epoch,
             found.restored.rider.clone(),
@@ -172,7 +172,7 @@ impl Partitions {
             .topic_ids()
             .get(&cx.slots.partition(slot).topic, prepared);
         self.out_of_range.remove(slot);
-        self.owned.remove(slot);
+        cx.owned.remove(slot);
         let start = Assignment {
             had_rider: Some(sections_of(&found.restored.rider).application != Rider::None),
             ..(&found.restored).into()
@@ -190,6 +190,7 @@ impl Partitions {
     pub(crate) fn end_supplied_riders(
         &self,
         core: &mut EngineCore,
+        cx: &Context,
         finished: &CommitFinished,
         is_transaction: bool,
         now: Timestamp,
@@ -198,12 +199,8 @@ impl Partitions {
             return;
         }
         for part in &finished.partitions {
-            core.supplier_finished(part, self.owned.end_supplied(part, is_transaction), now);
+            core.supplier_finished(part, cx.owned.end_supplied(part, is_transaction), now);
         }
-    }
-
-    pub(crate) fn take_encode_error(&self) -> Option<StopReason> {
-        self.owned.encode_error().take()
     }
 
     /// Returns the fencing token for an assignment that begins now: the group's generation.
@@ -232,7 +229,7 @@ impl Partitions {
             all_committed &= core.is_committed(*slot);
             self.restores.remove_deferred(*slot);
             self.out_of_range.remove(*slot);
-            self.owned.remove(*slot);
+            cx.owned.remove(*slot);
             cx.slots.set_epoch(*slot, None);
             core.revoked(*slot);
         }

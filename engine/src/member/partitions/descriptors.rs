@@ -39,7 +39,7 @@ impl Partitions {
     pub(crate) fn place_topic_lists(&mut self, core: &mut EngineCore, cx: &Context) {
         if let Some(gated) = self.causal.gated() {
             self.topic_lists
-                .choose_holders(core, &cx.slots, &self.owned, gated);
+                .choose_holders(core, &cx.slots, &cx.owned, gated);
         }
     }
 
@@ -50,7 +50,7 @@ impl Partitions {
         cx: &Context,
         finished: &CommitFinished,
     ) {
-        if self.topic_lists.on_commit(finished, &self.owned) {
+        if self.topic_lists.on_commit(finished, &cx.owned) {
             self.place_topic_lists(core, cx);
         }
     }

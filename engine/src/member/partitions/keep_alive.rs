@@ -23,8 +23,8 @@ impl Partitions {
     }
 
     /// Renews the lease from the latest commit that the coordinator has accepted.
-    pub(crate) fn renew_lease(&self, core: &mut EngineCore, now: Timestamp) {
-        if let Some(sent_at) = self.owned.membership_proved_at() {
+    pub(crate) fn renew_lease(&self, core: &mut EngineCore, cx: &Context, now: Timestamp) {
+        if let Some(sent_at) = cx.owned.membership_proved_at() {
             core.renew_lease(sent_at, now);
         }
     }
@@ -36,11 +36,7 @@ impl Partitions {
         cx: &mut Context,
         now: Timestamp,
     ) {
-        self.lease.maintain(core, cx, &self.owned, now);
-    }
-
-    pub(crate) fn on_metadata_not_stored(&self) {
-        self.owned.distrust_metadata();
+        self.lease.maintain(core, cx, now);
     }
 
     pub(crate) fn send_keep_alive(
@@ -54,7 +50,7 @@ impl Partitions {
             let partition = cx.slots.partition(slot);
             Some(Resend {
                 assignment: (slot, epoch),
-                commit: self.owned.stored(slot, epoch)?,
+                commit: cx.owned.stored(slot, epoch)?,
                 topic_id: self.topic_ids.id_of(partition),
                 name: partition.clone(),
                 result: CommitAnswer::Repeat,
@@ -78,6 +74,7 @@ impl Partitions {
         &mut self,
         core: &mut EngineCore,
         cluster: &mut impl Cluster,
+        cx: &Context,
         job: &KeepAliveJob,
         now: Timestamp,
     ) {
@@ -94,7 +91,7 @@ impl Partitions {
         } else if job.has_reached_coordinator {
             self.lease.resent(job.sent_at);
         }
-        self.renew_lease(core, now);
+        self.renew_lease(core, cx, now);
         core.keep_alive_finished(&job.plan, &results, now);
         self.request_deferred_restores(core, cluster);
     }

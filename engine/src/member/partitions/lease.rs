@@ -14,7 +14,6 @@ use keyway_core::Timestamp;
 
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::owned::OwnedPartitions;
 use crate::config::resolved::{MIN_LEASE, Settings};
 use crate::kafka::configured_duration;
 use crate::member::context::Context;
@@ -112,13 +111,7 @@ impl Lease {
     }
 
     /// Renews a classic member's lease, and reports an expiry and its end. Call it after the core's tick.
-    pub(super) fn maintain(
-        &mut self,
-        core: &mut EngineCore,
-        cx: &mut Context,
-        owned: &OwnedPartitions,
-        now: Timestamp,
-    ) {
+    pub(super) fn maintain(&mut self, core: &mut EngineCore, cx: &mut Context, now: Timestamp) {
         let is_expired = cx.shared.is_membership_expired();
         let renewal = self.self_renewal.as_mut();
         if let Some(presumed_contact_at) =
@@ -131,7 +124,7 @@ impl Lease {
             return;
         }
         if is_expired {
-            let error = owned.any_commit_error();
+            let error = cx.owned.any_commit_error();
             tracing::warn!(
                 error = error.as_ref().map(tracing::field::display),
                 runbook = runbook::LEASE_EXPIRED,

@@ -73,7 +73,6 @@ use crate::cluster::jobs::barrier::Barrier;
 use crate::cluster::jobs::causal::CausalResponse;
 use crate::cluster::jobs::topics::{FoundTopics, TopicIdsFetched, TopicQuery, TopicsListed};
 use crate::cluster::metadata::encoder::Omission;
-use crate::cluster::owned::OwnedPartitions;
 use crate::config::resolved::{OffsetResets, Settings};
 use crate::config::sequencing::Sequencing;
 use crate::kafka::{ClientError, TopicId, TopicPartition, max_poll_interval};
@@ -100,8 +99,6 @@ pub(crate) struct Partitions {
     pauses: Pauses,
     preparations: Preparations,
     lease: Lease,
-    /// The assignments as the commit threads see them.
-    owned: Arc<OwnedPartitions>,
     riders: RiderSettings,
     fold_settings: FoldSettings,
     /// What the commits of assigned partitions say of their folds.
@@ -120,7 +117,6 @@ impl Partitions {
     /// Creates the component and starts the membership lease. `prepared` receives the results of the `prepare` hook.
     pub(crate) fn new<C: Cluster>(
         settings: &Settings,
-        owned: Arc<OwnedPartitions>,
         schedule: Option<RefreshSchedule>,
         prepared: Replies<Prepared>,
     ) -> Self {
@@ -147,7 +143,6 @@ impl Partitions {
             pauses: Pauses::default(),
             preparations: Preparations::new(settings.hooks.clone(), prepared),
             lease: Lease::new::<C>(settings),
-            owned,
             riders: settings.riders.clone(),
             fold_settings: settings.hooks.folds.clone(),
             folds: BTreeMap::new(),
@@ -410,9 +405,14 @@ impl Partitions {
     }
 
     /// Counts a commit's bytes towards the rate limit of early commits.
-    pub(crate) fn on_commit_response(&mut self, finished: &CommitFinished, now: Timestamp) {
+    pub(crate) fn on_commit_response(
+        &mut self,
+        cx: &Context,
+        finished: &CommitFinished,
+        now: Timestamp,
+    ) {
         let parts = finished.partitions.iter();
-        let bytes = parts.map(|part| self.owned.metadata_bytes(part.slot));
+        let bytes = parts.map(|part| cx.owned.metadata_bytes(part.slot));
         self.causal.on_commit_response(bytes, now);
     }
 
@@ -508,26 +508,16 @@ impl Partitions {
         })
     }
 
-    /// Returns the reason for not being ready while commits of assigned partitions are overdue.
-    pub(crate) fn not_ready_commits_overdue(
+    /// Returns the reason for not being ready while the membership lease is expired.
+    pub(crate) fn not_ready_lease_expired(
         &self,
         core: &EngineCore,
         cx: &Context,
         now: Timestamp,
     ) -> Option<NotReady> {
-        let partition = |slot| cx.slots.partition(slot).clone();
-        self.owned.overdue(core.due_commits(), partition, now)
-    }
-
-    /// Returns the reason for not being ready while the membership lease is expired.
-    pub(crate) fn not_ready_lease_expired(
-        &self,
-        core: &EngineCore,
-        now: Timestamp,
-    ) -> Option<NotReady> {
         Some(NotReady::LeaseExpired {
             lasting: now.since(core.lease_expired_at()?),
-            error: self.owned.any_commit_error(),
+            error: cx.owned.any_commit_error(),
         })
     }
 }

@@ -27,7 +27,7 @@ impl Partitions {
         cx: &mut Context,
         now: Timestamp,
     ) {
-        for (omission, partition, offset) in self.owned.take_omissions() {
+        for (omission, partition, offset) in cx.owned.take_omissions() {
             // Without new progress, the next commit can be split into several requests.
             if let (Omission::MapAndRider, Some((slot, _))) =
                 (omission, cx.slots.assignment(&partition))

@@ -133,12 +133,13 @@ impl Partitions {
     pub(crate) fn poll_revoke(
         &mut self,
         core: &mut EngineCore,
+        cx: &Context,
         now: Timestamp,
     ) -> Option<Vec<SlottedPartition>> {
         let revoke = self
             .rebalances
             .revoke
-            .take_if(|revoke| revoke.poll(core, &self.owned, now))?;
+            .take_if(|revoke| revoke.poll(core, &cx.owned, now))?;
         metrics::sample(
             metrics::REVOKE_DURATION,
             now.since(revoke.since).as_secs_f64(),
@@ -149,7 +150,7 @@ impl Partitions {
     /// Cancels the outputs and dead letters of all partitions. Returns true once none is in flight.
     pub(crate) fn purge_all_writes(&self, core: &EngineCore, cx: &Context) -> bool {
         let slots = Vec::from_iter(cx.slots.assigned().map(|(slot, _)| slot));
-        purge_writes(core, &self.owned, &slots)
+        purge_writes(core, &cx.owned, &slots)
     }
 
     /// Stops waiting for the revoke in progress, and returns its partitions.

@@ -130,7 +130,7 @@ impl Partitions {
         let stored = cx
             .slots
             .epoch(slot)
-            .and_then(|epoch| self.owned.stored(slot, epoch));
+            .and_then(|epoch| cx.owned.stored(slot, epoch));
         let committed = stored
             .and_then(|stored| Offset::new(stored.offset))
             .unwrap_or(deleted.offsets.first);
