@@ -62,8 +62,14 @@ impl<C: Cluster> Member<C> {
                 }
                 Action::Transact(plan, staged) => self.start_transaction(*plan, staged, now),
                 Action::KeepAlive(plan) => {
-                    self.partitions
-                        .send_keep_alive(&mut self.cluster, &self.cx, plan, now);
+                    let topic_id = |partition: &_| self.topics.ids().id_of(partition);
+                    self.partitions.send_keep_alive(
+                        &mut self.cluster,
+                        &self.cx,
+                        plan,
+                        topic_id,
+                        now,
+                    );
                 }
                 Action::BeginBarrier(topic) => {
                     self.partitions

@@ -40,6 +40,7 @@ mod shutdown;
 mod slots;
 mod start;
 mod stepping;
+mod topics;
 mod writes;
 
 use std::sync::Arc;
@@ -54,10 +55,12 @@ use self::health::{HealthMonitor, MemberView};
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
 use self::ordered_stream::OrderedStream;
 use self::partitions::Partitions;
-pub(crate) use self::partitions::{PauseTarget, RefreshSchedule};
+pub(crate) use self::partitions::PauseTarget;
 use self::records::Records;
 use self::shutdown::{Shutdown, ShutdownPlan};
 pub(crate) use self::start::MemberParts;
+pub(crate) use self::topics::RefreshSchedule;
+use self::topics::Topics;
 use self::writes::Writes;
 use crate::api::errors::stop::{CommitError, Report, StopReason};
 use crate::api::stream::DroppedBy;
@@ -75,6 +78,7 @@ pub(crate) struct Member<C> {
     records: Records,
     ordered_stream: Option<OrderedStream>,
     inbox: Inbox,
+    topics: Topics,
     partitions: Partitions,
     writes: Writes,
     health: HealthMonitor,
@@ -115,10 +119,9 @@ impl<C: Cluster> Member<C> {
         );
         self.stop_if_gate_failed(now);
         self.send_standalone_outputs();
-        self.partitions.request_initial_metadata(&mut self.cluster);
+        self.topics.request_initial_metadata(&mut self.cluster);
         self.poll_rebalance(now);
-        self.partitions
-            .refresh_topics_if_due(&mut self.cluster, now);
+        self.topics.refresh_if_due(&mut self.cluster, now);
         self.stop_at_record_limit(now);
         self.stop_if_runtime_lost(now);
         self.poll_streams(now);
@@ -374,13 +377,12 @@ impl<C: Cluster> Member<C> {
     /// Runs the periodic checks, which are due four times a second, and publishes a status snapshot.
     fn check_and_publish(&mut self, now: Timestamp) {
         if let Some(probe) = self.health.due_probe(&self.cx, now) {
-            if self.health.needs_topic_list(&probe, &self.partitions, now) {
-                self.partitions.refresh_topics(&mut self.cluster, now);
+            if self.health.needs_topic_list(&probe, &self.topics, now) {
+                self.topics.refresh(&mut self.cluster, now);
             }
             probe.run(&mut self.core, &mut self.cluster, &self.cx.slots, now);
         }
-        self.partitions
-            .refresh_topic_ids_if_due(&mut self.cluster, now);
+        self.topics.refresh_ids_if_due(&mut self.cluster, now);
         for (slot, partition) in self.cx.slots.assigned() {
             let is_permitted = self.health.is_uncompacted(&partition.topic);
             self.core.permit_deferral(slot, is_permitted);
@@ -396,8 +398,9 @@ impl<C: Cluster> Member<C> {
             .update_group_share(&mut self.cluster, &self.cx, now);
         if !self.shutdown.is_in_progress() {
             self.health.query_logs(&mut self.cluster, &self.cx, now);
+            let subscribed = self.topics.subscriber().subscribed();
             self.partitions
-                .audit_if_due(&self.core, &mut self.cluster, now);
+                .audit_if_due(&self.core, &mut self.cluster, subscribed, now);
         }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);
@@ -419,6 +422,7 @@ impl<C: Cluster> Member<C> {
         let view = MemberView {
             core: &self.core,
             cluster: &self.cluster,
+            topics: &self.topics,
             partitions: &self.partitions,
             records: &self.records,
             writes: &self.writes,

@@ -129,7 +129,7 @@ impl<C: Cluster> Member<C> {
     /// Drops all partitions and stops the member if its client has reached another cluster. Call it between receiving
     /// records, start offsets or topic ids and using them: librdkafka has the new cluster id by then.
     pub(super) fn stop_if_cluster_changed(&mut self) {
-        let Err(error) = self.partitions.check_cluster_id(&self.cluster) else {
+        let Err(error) = self.topics.check_cluster_id(&self.cluster) else {
             return;
         };
         let now = self.cx.now();
@@ -152,6 +152,7 @@ impl<C: Cluster> Member<C> {
 
     fn assign(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         self.partitions.on_assigned(&mut self.cx, partitions, now);
+        self.topics.on_assign(now);
         // Flush pending actions and counters first: they may refer to the slot (index) of an old partition, which is
         // about to be freed.
         self.execute_actions(now);
@@ -263,6 +264,8 @@ impl<C: Cluster> Member<C> {
         match checked.and_then(|()| states.collect::<Result<Vec<_>, _>>()) {
             Ok(states) => {
                 for (&(slot, _, found), state) in ready.iter().zip(states) {
+                    self.topics
+                        .begin_assignment(self.cx.slots.partition(slot), found, now);
                     let result = self.partitions.begin_assignment(
                         &mut self.core,
                         &self.cluster,
@@ -304,6 +307,7 @@ impl<C: Cluster> Member<C> {
                         (found, offset),
                         now,
                     );
+                    self.topics.report_known_ids(&mut self.core, &self.cx);
                     // Before the next poll: a record or an EOF from the old position would turn unread offsets into gaps.
                     let tp = self.cx.slots.partition(slot).clone();
                     warn_on_error(self.cluster.seek(&[Start {
@@ -360,6 +364,9 @@ impl<C: Cluster> Member<C> {
 
     /// Ends the assignments of these partitions. Returns true if all their complete records are known to be committed.
     pub(super) fn end_assignments(&mut self, partitions: &[SlottedPartition]) -> bool {
+        for (slot, partition) in partitions {
+            self.topics.end_assignment(partition, self.core.base(*slot));
+        }
         let ended = self
             .partitions
             .end_assignments(&mut self.core, &mut self.cx, partitions);

@@ -76,8 +76,12 @@ impl<C: Cluster> Member<C> {
                 if self.partitions.accept_empty_assignment(round, &result, now) {
                     self.health.on_assignment(&[]);
                 }
-                self.partitions
-                    .on_audit(&mut self.cluster, &self.cx, (round, result), now);
+                if self
+                    .partitions
+                    .on_audit(&mut self.cluster, &self.cx, (round, result), now)
+                {
+                    self.topics.resubscribe(&mut self.cluster, now);
+                }
             }
             Response::Written(reply) => {
                 self.writes
@@ -113,7 +117,7 @@ impl<C: Cluster> Member<C> {
         let result = self.health.on_client_error(
             &mut self.cluster,
             &self.cx,
-            &self.partitions,
+            &self.topics,
             error,
             partition,
             now,
@@ -184,43 +188,52 @@ impl<C: Cluster> Member<C> {
 
     /// Joins the group once the initial metadata is known. After an error, the restorer retries by itself.
     fn on_initial_metadata(&mut self, error: Option<ClientError>, now: Timestamp) {
-        self.partitions.on_initial_metadata(error.as_ref(), now);
+        self.topics.on_initial_metadata(error.as_ref(), now);
         if let Some(error) = error {
             return self.on_client_error(error, None, now);
         }
-        let result =
-            self.partitions
-                .join_group(&mut self.cluster, self.shutdown.is_in_progress(), now);
+        let result = self
+            .topics
+            .join_group(&mut self.cluster, self.shutdown.is_in_progress(), now);
         self.stop_on_error(result, now);
     }
 
     fn on_topic_list(&mut self, response: TopicsListed, now: Timestamp) {
         if let Some(found) = &response.found {
-            self.partitions
-                .log_pattern_matches(found, |error| self.health.latch_error(error, now));
-            self.health.on_topic_list(&self.partitions, found);
+            self.topics
+                .subscriber()
+                .log_matches(found, |error| self.health.latch_error(error, now));
+            self.health.on_topic_list(&self.topics, found);
+            if self.topics.observe_listed_counts(found) {
+                self.partitions.on_count_changed(now);
+            }
         }
         let is_stopping = self.shutdown.is_in_progress();
         let result = self
-            .partitions
-            .on_topic_list(&mut self.cluster, response, is_stopping, now);
+            .topics
+            .on_list(&mut self.cluster, response, is_stopping, now);
         self.stop_on_error(result, now);
     }
 
     fn on_topic_ids(&mut self, response: &TopicIdsFetched, now: Timestamp) {
-        self.health.on_topic_ids(&self.partitions, response, now);
-        let recreated = self.partitions.on_topic_ids(&mut self.core, response, now);
-        self.restart_partitions(&recreated, true, now);
+        self.health.on_topic_ids(&self.topics, response, now);
+        let (has_new_count, recreated) = self.topics.on_ids(response, now);
+        if has_new_count {
+            self.partitions.on_count_changed(now);
+        }
         self.partitions
-            .report_known_topic_ids(&mut self.core, &self.cx);
+            .detect_deleted_topics(&mut self.core, response, now);
+        self.restart_partitions(&recreated, true, now);
+        self.topics.report_known_ids(&mut self.core, &self.cx);
     }
 
     fn on_log_ends(&mut self, ends: Vec<(TopicPartition, EndOffsets)>, now: Timestamp) {
         if !self.shutdown.is_in_progress() {
             let status = self.shared_status().status();
+            let is_rebalancing = self.is_rebalancing();
             let result = ends.iter().try_for_each(|(partition, _)| {
-                self.partitions
-                    .check_first_fetch(&self.cluster, &status, partition)
+                self.topics
+                    .check_first_fetch(&self.cluster, &status, partition, is_rebalancing)
             });
             self.stop_on_error(result.map_err(StopReason::from), now);
         }

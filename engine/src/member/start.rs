@@ -12,6 +12,7 @@ use super::partitions::Partitions;
 use super::records::Records;
 use super::shutdown::Shutdown;
 use super::slots::Slots;
+use super::topics::Topics;
 use super::writes::Writes;
 use super::{Inbound, Inbox, Member, RefreshSchedule};
 use crate::api::context::Shared;
@@ -58,7 +59,7 @@ impl<C: Cluster> Member<C> {
         let mut core = Core::with_config(config, leases, new_gate(settings), cx.now());
         let records = Records::new(settings, &mut core, pools, reports, seed);
         let prepared = inbox.sender().replies(Inbound::Prepared);
-        let partitions = Partitions::new::<C>(settings, refresh_schedule, prepared);
+        let partitions = Partitions::new::<C>(settings, prepared);
         let now = cx.now();
         let health = HealthMonitor::new(settings, &cx, now);
         cx.record_event("started", "the engine has started".to_owned());
@@ -69,6 +70,7 @@ impl<C: Cluster> Member<C> {
             records,
             ordered_stream: OrderedStream::of(settings, inbox.sender().replies(Inbound::Stream)),
             inbox,
+            topics: Topics::new(settings, refresh_schedule),
             partitions,
             writes: Writes::new(settings),
             health,

@@ -13,7 +13,7 @@ use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::kafka::{ClientError, TopicPartition};
 use crate::member::context::{Context, warn_on_error};
-use crate::member::partitions::Partitions;
+use crate::member::topics::Topics;
 use crate::status::health::unreadable;
 
 /// How long a transient error is shown after it was last reported. The client retries a broker at least every 10 s
@@ -26,13 +26,16 @@ impl HealthMonitor {
         &mut self,
         cluster: &mut impl Cluster,
         cx: &Context,
-        partitions: &Partitions,
+        topics: &Topics,
         error: ClientError,
         partition: Option<&TopicPartition>,
         now: Timestamp,
     ) -> Result<(), StopReason> {
         let is_assigned = partition.is_some_and(|partition| cx.slots.is_assigned(partition));
-        if partitions.is_pattern_topic_gone(&error, is_assigned) {
+        if topics
+            .subscriber()
+            .is_pattern_topic_gone(&error, is_assigned)
+        {
             tracing::debug!(%error, ?partition, "a topic that only a subscription pattern matched is gone");
             return Ok(());
         }

@@ -58,6 +58,7 @@ use super::context::Context;
 use super::gate::EngineCore;
 use super::partitions::Partitions;
 use super::records::Records;
+use super::topics::Topics;
 use super::writes::Writes;
 use crate::api::causal_status::CausalStatus;
 use crate::api::subscription::Match;
@@ -112,6 +113,7 @@ pub(crate) struct HealthMonitor {
 pub(crate) struct MemberView<'a, C> {
     pub(crate) core: &'a EngineCore,
     pub(crate) cluster: &'a C,
+    pub(crate) topics: &'a Topics,
     pub(crate) partitions: &'a Partitions,
     pub(crate) records: &'a Records,
     pub(crate) writes: &'a Writes,
@@ -201,8 +203,13 @@ impl HealthMonitor {
         tracing::trace!(plan = finished.plan.0, took = ?finished.took, "commit finished");
     }
 
-    pub(crate) fn on_topic_list(&mut self, partitions: &Partitions, found: &FoundTopics) {
-        for (pattern, matched) in partitions.subscription().patterns().zip(&found.matched) {
+    pub(crate) fn on_topic_list(&mut self, topics: &Topics, found: &FoundTopics) {
+        for (pattern, matched) in topics
+            .subscriber()
+            .subscription()
+            .patterns()
+            .zip(&found.matched)
+        {
             if matches!(matched, Match::Topics(_)) {
                 self.latched.on_topic_visible(pattern);
             }
@@ -212,14 +219,14 @@ impl HealthMonitor {
 
     pub(crate) fn on_topic_ids(
         &mut self,
-        partitions: &Partitions,
+        topics: &Topics,
         response: &TopicIdsFetched,
         now: Timestamp,
     ) {
         for (topic, id) in response.ids.iter().flatten() {
             match id {
                 Ok(_) => self.latched.on_topic_visible(topic),
-                Err(error) if partitions.is_pattern_topic_gone(error, false) => {}
+                Err(error) if topics.subscriber().is_pattern_topic_gone(error, false) => {}
                 Err(error) => {
                     self.latch_error(error, now);
                 }
@@ -234,16 +241,11 @@ impl HealthMonitor {
     }
 
     /// Returns true if this probe needs a topic refresh.
-    pub(crate) fn needs_topic_list(
-        &self,
-        probe: &Probe,
-        partitions: &Partitions,
-        now: Timestamp,
-    ) -> bool {
+    pub(crate) fn needs_topic_list(&self, probe: &Probe, topics: &Topics, now: Timestamp) -> bool {
         probe.lists_topics()
             && !self
                 .latched
-                .is_listing_redundant(partitions.subscription(), now)
+                .is_listing_redundant(topics.subscriber().subscription(), now)
     }
 
     /// Logs a state change of a circuit breaker, and adds it to the status history.

@@ -23,7 +23,7 @@ impl<C> SnapshotBuilder<'_, C> {
         if !partitions.has_assignment() {
             not_ready.push(NotReady::Unassigned);
         }
-        not_ready.extend(partitions.not_ready_restoring(now));
+        not_ready.extend(self.not_ready_restoring());
         not_ready.extend(partitions.not_ready_preparing(cx, now));
         let position = |partition: &TopicPartition| {
             let (slot, _) = cx.slots.assignment(partition)?;
@@ -75,6 +75,30 @@ impl<C> SnapshotBuilder<'_, C> {
             stuck: calls.list_stuck(&cx.slots, now),
             unreplaced: calls.unreplaced_count(),
         }
+    }
+
+    /// Returns the longest time that an assigned partition has waited for its start offset. Before the member joins, returns
+    /// for how long the initial metadata request has been failing.
+    pub(super) fn restoring_for(&self) -> Option<Duration> {
+        let failing_for = self.view.topics.initial_metadata().failing_for(self.now);
+        self.view
+            .partitions
+            .restoring_for(self.now)
+            .max(failing_for)
+    }
+
+    fn not_ready_restoring(&self) -> Option<NotReady> {
+        let view = self.view;
+        let lasting = self.restoring_for()?;
+        let error = view
+            .partitions
+            .restore_error()
+            .or(view.topics.initial_metadata().last_error());
+        Some(NotReady::Restoring {
+            partitions: view.partitions.restoring(),
+            lasting,
+            error: error.or(view.partitions.causal_error()).cloned(),
+        })
     }
 
     /// Returns why pending dead letters could not be written, and since when.

@@ -83,13 +83,7 @@ impl Partitions {
         self.causal
             .on_assigned(slot, found.log_end.unwrap_or(restored.start), now);
         let partition = cx.slots.partition(slot);
-        self.topic_ids.on_restored(
-            partition,
-            found.topic_id,
-            restored.committed,
-            found.skips_backlog,
-            now,
-        );
+
         if has_foreign_metadata {
             core.rewrite_rider(slot);
         }
@@ -180,7 +174,7 @@ impl Partitions {
         let epoch = core.assigned_with(slot, start, now);
         cx.shared.seek_epochs().insert(slot, prepared, epoch);
         self.register_epoch(core, cx, (slot, epoch), &found, now);
-        self.report_known_topic_ids(core, cx);
+
         core.pause_by_user(slot);
         epoch
     }
@@ -224,7 +218,7 @@ impl Partitions {
             self.folds.remove(slot);
             self.topic_lists.remove_holder(*slot);
             self.preparations.remove(*slot);
-            self.topic_ids.on_unassigned(partition, core.base(*slot));
+
             // Check this before `core.revoked`, which drops the partition's commit state.
             all_committed &= core.is_committed(*slot);
             self.restores.remove_deferred(*slot);

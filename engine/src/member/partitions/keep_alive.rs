@@ -7,6 +7,7 @@ use keyway_core::{CommitAnswer, KeepAlive, Timestamp};
 use super::Partitions;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::commits::{KeepAliveJob, Resend};
+use crate::kafka::{TopicId, TopicPartition};
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 
@@ -44,6 +45,7 @@ impl Partitions {
         cluster: &mut impl Cluster,
         cx: &Context,
         plan: KeepAlive,
+        topic_id: impl Fn(&TopicPartition) -> Option<TopicId>,
         now: Timestamp,
     ) {
         let resend = |&(slot, epoch)| {
@@ -51,7 +53,7 @@ impl Partitions {
             Some(Resend {
                 assignment: (slot, epoch),
                 commit: cx.owned.stored(slot, epoch)?,
-                topic_id: self.topic_ids.id_of(partition),
+                topic_id: topic_id(partition),
                 name: partition.clone(),
                 result: CommitAnswer::Repeat,
                 foreign_offset: None,
@@ -94,20 +96,5 @@ impl Partitions {
         self.renew_lease(core, cx, now);
         core.keep_alive_finished(&job.plan, &results, now);
         self.request_deferred_restores(core, cluster);
-    }
-
-    /// Reports to the core which partitions have a known topic id. The core sends keep-alive commits for those
-    /// partitions more often. The records of a partition that has started without an id get it now.
-    pub(crate) fn report_known_topic_ids(&self, core: &mut EngineCore, cx: &Context) {
-        for (slot, partition) in cx.slots.assigned() {
-            if self.topic_ids.has_topic_id(partition) {
-                core.topic_identified(slot);
-            }
-            if let (Some(epoch), id @ Some(_)) =
-                (cx.slots.epoch(slot), self.topic_ids.restored_id(partition))
-            {
-                cx.shared.topic_ids().insert(&partition.topic, epoch, id);
-            }
-        }
     }
 }

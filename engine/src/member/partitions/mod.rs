@@ -11,7 +11,6 @@
 mod assignments;
 mod audit;
 mod causal;
-mod cluster_id;
 mod contested;
 mod continuity;
 mod descriptors;
@@ -23,14 +22,11 @@ mod omissions;
 mod pauses;
 mod preparations;
 mod rebalance;
-mod recreated;
 mod rejoins;
 mod restores;
 mod retention;
 mod stale;
-mod topic_ids;
 mod topic_lists;
-mod topics;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -51,14 +47,10 @@ pub(crate) use self::pauses::PauseTarget;
 use self::pauses::Pauses;
 use self::preparations::Preparations;
 use self::rebalance::Rebalances;
-use self::recreated::FirstFetches;
 use self::rejoins::Rejoins;
-use self::restores::{InitialMetadata, Restores};
+use self::restores::Restores;
 use self::retention::OutOfRangeMaps;
-use self::topic_ids::TopicIds;
 use self::topic_lists::TopicLists;
-pub(crate) use self::topics::RefreshSchedule;
-use self::topics::Topics;
 use super::context::Context;
 use super::gate::EngineCore;
 use super::slots::without_slots;
@@ -71,21 +63,18 @@ use crate::base::replies::Replies;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::barrier::Barrier;
 use crate::cluster::jobs::causal::CausalResponse;
-use crate::cluster::jobs::topics::{FoundTopics, TopicIdsFetched, TopicQuery, TopicsListed};
+use crate::cluster::jobs::topics::TopicIdsFetched;
 use crate::cluster::metadata::encoder::Omission;
 use crate::config::resolved::{OffsetResets, Settings};
 use crate::config::sequencing::Sequencing;
-use crate::kafka::{ClientError, TopicId, TopicPartition, max_poll_interval};
+use crate::kafka::{ClientError, TopicPartition, max_poll_interval};
 use crate::status::health::NotReady;
 use crate::status::snapshot::Trouble;
 
 /// The member's subscription, group membership and assignments.
 pub(crate) struct Partitions {
-    initial_metadata: InitialMetadata,
-    cluster_id: Option<String>,
-    topics: Topics,
-    topic_ids: TopicIds,
-    first_fetches: FirstFetches,
+    subscription: Arc<Subscription>,
+    has_consumer_protocol: bool,
     rebalances: Rebalances,
     eager_pause: EagerPause,
     restores: Restores,
@@ -115,18 +104,10 @@ pub(crate) struct Partitions {
 
 impl Partitions {
     /// Creates the component and starts the membership lease. `prepared` receives the results of the `prepare` hook.
-    pub(crate) fn new<C: Cluster>(
-        settings: &Settings,
-        schedule: Option<RefreshSchedule>,
-        prepared: Replies<Prepared>,
-    ) -> Self {
-        let subscription = Arc::clone(&settings.subscription);
+    pub(crate) fn new<C: Cluster>(settings: &Settings, prepared: Replies<Prepared>) -> Self {
         Self {
-            initial_metadata: InitialMetadata::default(),
-            cluster_id: None,
-            topics: Topics::new(subscription, schedule, settings.has_consumer_protocol()),
-            topic_ids: TopicIds::default(),
-            first_fetches: FirstFetches::default(),
+            subscription: Arc::clone(&settings.subscription),
+            has_consumer_protocol: settings.has_consumer_protocol(),
             rebalances: Rebalances::new(settings.revoke_wait),
             eager_pause: EagerPause::default(),
             restores: Restores::default(),
@@ -167,142 +148,7 @@ impl Partitions {
     }
 }
 
-// The subscription.
 impl Partitions {
-    pub(crate) fn subscription(&self) -> &Subscription {
-        self.topics.subscription()
-    }
-
-    /// Requests the existing topics and committed offsets. Only the first call has an effect.
-    pub(crate) fn request_initial_metadata(&mut self, cluster: &mut impl Cluster) {
-        self.initial_metadata
-            .request(cluster, self.topics.subscription());
-    }
-
-    pub(crate) fn on_initial_metadata(&mut self, error: Option<&ClientError>, now: Timestamp) {
-        self.initial_metadata.on_response(error, now);
-    }
-
-    /// Joins the group as soon as there is a topic to consume.
-    pub(crate) fn join_group(
-        &mut self,
-        cluster: &mut impl Cluster,
-        is_stopping: bool,
-        now: Timestamp,
-    ) -> Result<(), StopReason> {
-        self.topics.allow_join(now);
-        if self.topics.needs_refreshes() {
-            // List the topics again: an earlier listing may have missed topics that are in the initial metadata.
-            self.topics.request_list(cluster, now);
-            return Ok(());
-        }
-        self.subscribe(cluster, &FoundTopics::default(), is_stopping, now)
-    }
-
-    /// Requests the cluster's topic list, unless a request is in flight.
-    pub(crate) fn refresh_topics(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
-        if !self.topics.is_refreshing() {
-            self.topics.request_list(cluster, now);
-        }
-    }
-
-    pub(crate) fn refresh_topics_if_due(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
-        if self.topics.is_refresh_due(now) {
-            self.refresh_topics(cluster, now);
-        }
-    }
-
-    /// Logs changes in the topics that the patterns match. `latch` records the error for a pattern without a match, and
-    /// returns true if that error is new.
-    pub(crate) fn log_pattern_matches(
-        &self,
-        found: &FoundTopics,
-        latch: impl FnMut(&ClientError) -> bool,
-    ) {
-        self.topics.log_matches(found, latch);
-    }
-
-    /// Updates the subscription from the cluster's topic list, and schedules the next refresh.
-    pub(crate) fn on_topic_list(
-        &mut self,
-        cluster: &mut impl Cluster,
-        response: TopicsListed,
-        is_stopping: bool,
-        now: Timestamp,
-    ) -> Result<(), StopReason> {
-        if response
-            .found
-            .as_ref()
-            .is_some_and(|found| self.topics.observe_counts(found.partition_counts.clone()))
-        {
-            self.audit.on_count_changed(now);
-        }
-        let result = match &response.found {
-            Some(found) if self.topics.could_join_at(response.requested_at) => {
-                self.subscribe(cluster, found, is_stopping, now)
-            }
-            _ => Ok(()),
-        };
-        self.topics
-            .finish_refresh(response.found.map(|found| found.matched), now);
-        result
-    }
-
-    fn subscribe(
-        &mut self,
-        cluster: &mut impl Cluster,
-        found: &FoundTopics,
-        is_stopping: bool,
-        now: Timestamp,
-    ) -> Result<(), StopReason> {
-        if is_stopping {
-            return Ok(());
-        }
-        self.topics
-            .subscribe(cluster, found, now)
-            .map_err(StopReason::Client)
-    }
-
-    /// Returns true if the error only means that a topic is no longer visible, and the user did not subscribe to it by name.
-    pub(crate) fn is_pattern_topic_gone(&self, error: &ClientError, is_assigned: bool) -> bool {
-        self.topics.is_pattern_topic_gone(error, is_assigned)
-    }
-}
-
-// Recreated topics and deleted records.
-impl Partitions {
-    /// Requests the topic ids and partition counts periodically. A topic that was deleted and recreated has a new id.
-    pub(crate) fn refresh_topic_ids_if_due(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
-        if let Some(topics) = self.topic_ids.due_request(self.topics.names(), now) {
-            cluster.topic_query(TopicQuery::Ids {
-                topics,
-                requested_at: now,
-            });
-        }
-    }
-
-    /// Returns the partitions whose topic was recreated. They have to be restarted.
-    pub(crate) fn on_topic_ids(
-        &mut self,
-        core: &mut EngineCore,
-        response: &TopicIdsFetched,
-        now: Timestamp,
-    ) -> Vec<TopicPartition> {
-        if self.topics.on_topic_ids(response, now) {
-            self.audit.on_count_changed(now);
-        }
-        self.causal.detect_deleted_topics(core, response, now);
-        self.topic_ids.on_response(response, now)
-    }
-
-    pub(crate) fn restored_topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
-        self.topic_ids.restored_id(partition)
-    }
-
-    pub(crate) fn knows_topic_id(&self, partition: &TopicPartition) -> bool {
-        self.topic_ids.has_topic_id(partition)
-    }
-
     /// Keeps the hole map of a partition whose fetch offset is out of range, until the partition restarts.
     pub(crate) fn keep_out_of_range_map(&mut self, slot: PartitionSlot, map: Progress) {
         self.out_of_range.insert(slot, map);
@@ -399,7 +245,7 @@ impl Partitions {
             return;
         }
         self.causal
-            .poll(core, cluster, &cx.slots, self.topics.names(), now);
+            .poll(core, cluster, &cx.slots, self.subscription.names(), now);
         let is_leaving = is_stopping || self.is_rebalancing();
         self.causal.commit_early(core, is_leaving, now);
     }
@@ -435,7 +281,7 @@ impl Partitions {
         response: CausalResponse,
         now: Timestamp,
     ) -> CausalUpdate {
-        let topics = self.topics.names();
+        let topics = self.subscription.names();
         let update = self
             .causal
             .on_response(core, &cx.slots, topics, response, now);
@@ -474,26 +320,30 @@ impl Partitions {
 
 // Readiness.
 impl Partitions {
-    /// Returns the longest time that an assigned partition has waited for its start offset. Before the member joins, returns
-    /// for how long the initial metadata request has been failing.
+    /// Returns the longest time that an assigned partition has waited for its start offset.
     pub(crate) fn restoring_for(&self, now: Timestamp) -> Option<Duration> {
-        self.restores
-            .longest_wait(now)
-            .max(self.initial_metadata.failing_for(now))
+        self.restores.longest_wait(now)
     }
 
-    /// Returns the reason for not being ready while start offsets are unknown.
-    pub(crate) fn not_ready_restoring(&self, now: Timestamp) -> Option<NotReady> {
-        let lasting = self.restoring_for(now)?;
-        let error = self
-            .restores
-            .last_error()
-            .or(self.initial_metadata.last_error());
-        Some(NotReady::Restoring {
-            partitions: self.restoring(),
-            lasting,
-            error: error.or(self.causal.last_error()).cloned(),
-        })
+    pub(crate) fn restore_error(&self) -> Option<&ClientError> {
+        self.restores.last_error()
+    }
+
+    pub(crate) fn causal_error(&self) -> Option<&ClientError> {
+        self.causal.last_error()
+    }
+
+    pub(crate) fn on_count_changed(&mut self, now: Timestamp) {
+        self.audit.on_count_changed(now);
+    }
+
+    pub(crate) fn detect_deleted_topics(
+        &mut self,
+        core: &mut EngineCore,
+        response: &TopicIdsFetched,
+        now: Timestamp,
+    ) {
+        self.causal.detect_deleted_topics(core, response, now);
     }
 
     /// Returns the reason for not being ready while the application prepares partitions.

@@ -158,7 +158,7 @@ impl Partitions {
         Some(self.rebalances.revoke.take()?.partitions)
     }
 
-    /// Reports a new assignment, and schedules the topic refresh that follows it.
+    /// Reports a new assignment, and schedules its audit.
     pub(crate) fn on_assigned(
         &mut self,
         cx: &mut Context,
@@ -168,7 +168,7 @@ impl Partitions {
         tracing::info!(?partitions, "partitions are assigned");
         record_rebalance(cx, "assigned", partitions);
         self.eager_pause.end(now);
-        self.topics.on_assigned(now);
+
         self.audit.on_rebalance(now);
     }
 

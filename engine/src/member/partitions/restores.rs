@@ -17,7 +17,6 @@ use std::time::Duration;
 use keyway_core::{PartitionSlot, PlanId, Timestamp};
 
 use super::Partitions;
-use crate::api::subscription::Subscription;
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::causal::CommitOrder;
@@ -27,41 +26,6 @@ use crate::kafka::{ClientError, Start, TopicPartition};
 use crate::member::context::{Context, warn_on_error};
 use crate::member::gate::EngineCore;
 use crate::member::slots::{SlottedPartition, without_slots};
-
-/// The state of the metadata request that precedes joining the group.
-///
-/// The restorer first lists the existing topics and committed offsets, because [`StartAt`](crate::StartAt) applies only to
-/// partitions that existed before this member started.
-#[derive(Default)]
-pub(super) struct InitialMetadata {
-    is_requested: bool,
-    /// Since when the request has been failing with transient errors, and the latest error.
-    ongoing_failure: Option<(Timestamp, ClientError)>,
-}
-
-impl InitialMetadata {
-    /// Sends the request, unless it was sent before.
-    pub(super) fn request(&mut self, cluster: &mut impl Cluster, subscription: &Arc<Subscription>) {
-        if !std::mem::replace(&mut self.is_requested, true) {
-            cluster.restore(RestoreJob::PreJoin(Arc::clone(subscription)));
-        }
-    }
-
-    pub(super) fn on_response(&mut self, error: Option<&ClientError>, now: Timestamp) {
-        let since = self.ongoing_failure.take().map_or(now, |(since, _)| since);
-        let transient = error.filter(|error| error.is_transient());
-        self.ongoing_failure = transient.map(|error| (since, error.clone()));
-    }
-
-    pub(super) fn failing_for(&self, now: Timestamp) -> Option<Duration> {
-        let (since, _) = self.ongoing_failure.as_ref()?;
-        Some(now.since(*since))
-    }
-
-    pub(super) fn last_error(&self) -> Option<&ClientError> {
-        self.ongoing_failure.as_ref().map(|(_, error)| error)
-    }
-}
 
 /// All partitions whose start offset is still unknown.
 #[derive(Default)]
@@ -246,7 +210,7 @@ impl Partitions {
         }));
         if let Some(gate) = core.gate().as_causal() {
             self.causal
-                .read_group_for(id, gate, cluster, self.topics.names());
+                .read_group_for(id, gate, cluster, self.subscription.names());
         }
     }
 

@@ -17,8 +17,7 @@ impl Partitions {
         assigned: &[TopicPartition],
         now: Timestamp,
     ) -> Vec<TopicPartition> {
-        let is_subscribed =
-            |partition: &TopicPartition| self.subscription().reads(&partition.topic);
+        let is_subscribed = |partition: &TopicPartition| self.subscription.reads(&partition.topic);
         let (subscribed, stale): (Vec<_>, Vec<_>) =
             assigned.iter().cloned().partition(is_subscribed);
         if stale.is_empty() {
@@ -29,7 +28,7 @@ impl Partitions {
             runbook = runbook::STALE_ASSIGNMENT,
             "the assignment has partitions outside the subscription: they are not read, and return to the group"
         );
-        if !self.topics.has_consumer_protocol() {
+        if !self.has_consumer_protocol {
             self.stale.extend(stale);
             self.rejoins.schedule(now);
         }

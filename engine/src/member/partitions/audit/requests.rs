@@ -1,5 +1,6 @@
 //! Sends the audit's requests, executes its repairs, and reports its result.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyway_core::Timestamp;
@@ -20,6 +21,7 @@ impl Partitions {
         &mut self,
         core: &EngineCore,
         cluster: &mut impl Cluster,
+        subscribed: &BTreeSet<Arc<str>>,
         now: Timestamp,
     ) {
         let activity = if self.expects_assignment() {
@@ -35,7 +37,7 @@ impl Partitions {
             .poll_epoch(|| cluster.member().map(|member| member.generation), now);
         if self.audit.take_due(activity, now) {
             cluster.topic_query(TopicQuery::Audit {
-                subscribed: self.topics.subscribed().cloned().collect(),
+                subscribed: subscribed.iter().cloned().collect(),
                 round: self.audit.round,
                 is_stalled: matches!(activity, Activity::Unassigned | Activity::LeaseExpired),
             });
@@ -51,7 +53,7 @@ impl Partitions {
         now: Timestamp,
     ) -> bool {
         let is_accepted = round == self.audit.round
-            && self.topics.has_consumer_protocol()
+            && self.has_consumer_protocol
             && !self.has_assignment()
             && !self.is_rebalancing()
             && matches!(result, AuditResult::Stable(owners) if owners.is_spare);
@@ -62,16 +64,17 @@ impl Partitions {
         is_accepted
     }
 
-    /// Handles the result of the audit that was requested in `round`, and starts a repair if one is due.
+    /// Handles the result of the audit that was requested in `round`, and rejoins if that is due. Returns true if the
+    /// member has to resubscribe instead.
     pub(crate) fn on_audit(
         &mut self,
         cluster: &mut impl Cluster,
         cx: &Context,
         (round, result): (u64, AuditResult),
         now: Timestamp,
-    ) {
+    ) -> bool {
         if round != self.audit.round {
-            return;
+            return false;
         }
         let member = MemberView {
             owns: &|partition| cx.slots.is_assigned(partition),
@@ -89,7 +92,7 @@ impl Partitions {
             );
         }
         let Some((repair, partitions)) = repair else {
-            return;
+            return false;
         };
         tracing::warn!(
             partitions = ?Vec::from_iter(partitions.iter().take(Trouble::MAX_LISTED_PARTITIONS)),
@@ -97,16 +100,11 @@ impl Partitions {
             runbook = runbook::UNOWNED,
             "partitions have no owner: starting a rebalance"
         );
-        match repair {
-            Repair::Resubscribe => {
-                self.topics.force_resubscription();
-                self.refresh_topics(cluster, now);
-            }
-            Repair::Rejoin => {
-                self.await_assignment();
-                warn_on_error(cluster.rejoin());
-            }
+        if repair == Repair::Rejoin {
+            self.await_assignment();
+            warn_on_error(cluster.rejoin());
         }
+        repair == Repair::Resubscribe
     }
 
     pub(crate) fn ownership(&self) -> &Ownership {

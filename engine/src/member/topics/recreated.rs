@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use super::Partitions;
+use super::Topics;
 use crate::cluster::Cluster;
 use crate::kafka::{ClientError, DeniedWhat, TopicId, TopicPartition};
 use crate::status::health::NotReady;
@@ -40,7 +40,7 @@ impl FirstFetches {
     }
 }
 
-impl Partitions {
+impl Topics {
     /// Checks a partition whose leader has responded to a probe.
     ///
     /// # Errors
@@ -50,12 +50,13 @@ impl Partitions {
         cluster: &impl Cluster,
         status: &Status,
         partition: &TopicPartition,
+        is_rebalancing: bool,
     ) -> Result<(), ClientError> {
-        let Some(id) = self.topic_ids.id_if_recreated(partition) else {
+        let Some(id) = self.ids.id_if_recreated(partition) else {
             return Ok(());
         };
         let is_fetched = cluster.log_end(partition).is_some();
-        if !is_fetched && (self.is_rebalancing() || !expects_fetch(status, partition)) {
+        if !is_fetched && (is_rebalancing || !expects_fetch(status, partition)) {
             return Ok(());
         }
         if self.first_fetches.on_probe(partition, id, is_fetched) {

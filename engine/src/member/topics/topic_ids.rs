@@ -49,7 +49,7 @@ struct UnassignedPartition {
 
 /// Tracks the topic id of each partition.
 #[derive(Debug)]
-pub(super) struct TopicIds {
+pub(crate) struct TopicIds {
     /// The first id that this member saw for each topic.
     first_ids: HashMap<Arc<str>, TopicId>,
     assigned_partitions: HashMap<TopicPartition, AssignedPartition>,
@@ -77,12 +77,12 @@ impl Default for TopicIds {
 
 impl TopicIds {
     /// Returns true if the id of the partition's topic is known.
-    pub(super) fn has_topic_id(&self, partition: &TopicPartition) -> bool {
+    pub(crate) fn has_topic_id(&self, partition: &TopicPartition) -> bool {
         self.id_of(partition).is_some()
     }
 
     /// Returns the id of the partition's topic, once a request after the restore has confirmed it.
-    pub(super) fn id_of(&self, partition: &TopicPartition) -> Option<TopicId> {
+    pub(crate) fn id_of(&self, partition: &TopicPartition) -> Option<TopicId> {
         self.assigned_partitions.get(partition)?.id
     }
 
@@ -93,7 +93,7 @@ impl TopicIds {
     }
 
     /// Returns the id that the partition's records have: that of the restore, or else the first one since.
-    pub(super) fn restored_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+    pub(crate) fn restored_id(&self, partition: &TopicPartition) -> Option<TopicId> {
         let entry = self.assigned_partitions.get(partition)?;
         entry.restored_id.or(entry.id)
     }

@@ -91,7 +91,7 @@ impl RefreshSchedule {
 
 /// The member's subscription, and the state of its topic refreshes.
 #[derive(Debug)]
-pub(super) struct Topics {
+pub(crate) struct Subscriber {
     subscription: Arc<Subscription>,
     /// The refresh schedule; `None` to refresh only after assignments.
     schedule: Option<RefreshSchedule>,
@@ -117,7 +117,7 @@ pub(super) struct Topics {
     is_refreshing: bool,
 }
 
-impl Topics {
+impl Subscriber {
     pub(super) fn new(
         subscription: Arc<Subscription>,
         schedule: Option<RefreshSchedule>,
@@ -140,12 +140,8 @@ impl Topics {
         }
     }
 
-    pub(super) fn subscription(&self) -> &Arc<Subscription> {
+    pub(crate) fn subscription(&self) -> &Arc<Subscription> {
         &self.subscription
-    }
-
-    pub(super) fn has_consumer_protocol(&self) -> bool {
-        self.has_consumer_protocol
     }
 
     /// Returns the topics that the user subscribed to by name.
@@ -153,8 +149,8 @@ impl Topics {
         self.subscription.names()
     }
 
-    pub(super) fn subscribed(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.subscribed.iter()
+    pub(crate) fn subscribed(&self) -> &BTreeSet<Arc<str>> {
+        &self.subscribed
     }
 
     /// Makes the next refresh resubscribe, which starts a rebalance with fresh metadata.
@@ -164,7 +160,7 @@ impl Topics {
 
     /// Returns true if the error only means that a topic is no longer visible, and the user did not subscribe to it by
     /// name.
-    pub(super) fn is_pattern_topic_gone(&self, error: &ClientError, is_assigned: bool) -> bool {
+    pub(crate) fn is_pattern_topic_gone(&self, error: &ClientError, is_assigned: bool) -> bool {
         let topic = match error {
             ClientError::Denied {
                 what: DeniedWhat::MissingTopic(topic),
@@ -238,8 +234,9 @@ impl Topics {
         Ok(())
     }
 
-    /// Logs changes in the topics that the patterns match.
-    pub(super) fn log_matches(
+    /// Logs changes in the topics that the patterns match. `latch` records the error for a pattern without a match, and
+    /// returns true if that error is new.
+    pub(crate) fn log_matches(
         &self,
         found: &FoundTopics,
         mut latch: impl FnMut(&ClientError) -> bool,
@@ -418,10 +415,10 @@ impl Topics {
 mod tests {
     use super::*;
 
-    fn topics(subscription: &[&str], has_consumer_protocol: bool) -> Topics {
+    fn topics(subscription: &[&str], has_consumer_protocol: bool) -> Subscriber {
         let subscription =
             Subscription::of(subscription.iter().copied()).expect("a valid subscription");
-        Topics::new(Arc::new(subscription), None, has_consumer_protocol)
+        Subscriber::new(Arc::new(subscription), None, has_consumer_protocol)
     }
 
     fn at(seconds: u64) -> Timestamp {
@@ -429,7 +426,7 @@ mod tests {
     }
 
     fn refresh_subscription(
-        topics: &mut Topics,
+        topics: &mut Subscriber,
         existing: &[&str],
         now: u64,
     ) -> Option<Vec<String>> {
