@@ -55,7 +55,7 @@ impl<C: Cluster> Member<C> {
                 Action::TakeBack(route, worker) => batched.reclaim.push((route, worker)),
                 Action::Retire(route, worker) => self.records.pool_mut(route).retire(worker),
                 Action::Commit(plan) => {
-                    self.partitions.on_commit_sent(now);
+                    self.on_commit_sent(now);
                     let (plan, encoding) = self.with_encoding(*plan);
                     self.writes
                         .commit(&mut self.cluster, &self.cx, plan, encoding);
@@ -63,7 +63,7 @@ impl<C: Cluster> Member<C> {
                 Action::Transact(plan, staged) => self.start_transaction(*plan, staged, now),
                 Action::KeepAlive(plan) => {
                     let topic_id = |partition: &_| self.topics.ids().id_of(partition);
-                    self.partitions.send_keep_alive(
+                    self.membership.send_keep_alive(
                         &mut self.cluster,
                         &self.cx,
                         plan,
@@ -207,7 +207,7 @@ impl<C: Cluster> Member<C> {
         };
         match self.writes.add_hook_outputs(&self.cx, &plan, &staged) {
             Ok(true) => {
-                self.partitions.on_commit_sent(now);
+                self.on_commit_sent(now);
                 let (plan, encoding) = self.with_encoding(plan);
                 let transaction = Transaction { plan, staged };
                 self.writes.commit_transaction(
@@ -228,6 +228,11 @@ impl<C: Cluster> Member<C> {
                 self.abort_transaction(&plan.commit, staged, now);
             }
         }
+    }
+
+    fn on_commit_sent(&mut self, now: Timestamp) {
+        self.membership.on_commit_sent(now);
+        self.partitions.on_commit_sent(now);
     }
 
     /// Splits a plan into its commit, and what the offset metadata needs beside that.

@@ -10,7 +10,7 @@ use keyway_core::internal::{
 
 use super::context::Context;
 use super::gate::EngineGate;
-use super::partitions::LeaseTimes;
+use super::membership::LeaseTimes;
 use crate::api::dead_letters::DeadLetters;
 use crate::api::errors::build::MAX_DURATION;
 use crate::api::record::Message;

@@ -51,7 +51,7 @@ impl<C: Cluster> Member<C> {
         // The final status and metrics show the member as not ready.
         self.check_and_publish(now);
         self.health.remove_stale_metrics();
-        if let Some(revoked) = self.partitions.abort_revoke() {
+        if let Some(revoked) = self.membership.abort_revoke() {
             self.end_assignments(&revoked);
         }
         self.partitions.cancel_restores();
@@ -97,7 +97,7 @@ impl<C: Cluster> Member<C> {
             failed: counters.failed,
             commits: counters.commits,
             running: self.records.processing_time(),
-            assigned: self.partitions.time_since_first_assignment(now),
+            assigned: self.membership.time_since_first_assignment(now),
             fetched_bytes: self.cluster.fetched_bytes(),
             left_open: buffered,
             left_running: 0,

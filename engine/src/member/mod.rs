@@ -31,6 +31,7 @@ mod gate;
 mod health;
 mod inbox;
 mod leave;
+mod membership;
 mod ordered_stream;
 mod partitions;
 mod rebalance;
@@ -53,6 +54,7 @@ use self::context::Context;
 use self::gate::EngineCore;
 use self::health::{HealthMonitor, MemberView};
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
+use self::membership::Membership;
 use self::ordered_stream::OrderedStream;
 use self::partitions::Partitions;
 pub(crate) use self::partitions::PauseTarget;
@@ -79,6 +81,7 @@ pub(crate) struct Member<C> {
     ordered_stream: Option<OrderedStream>,
     inbox: Inbox,
     topics: Topics,
+    membership: Membership,
     partitions: Partitions,
     writes: Writes,
     health: HealthMonitor,
@@ -102,21 +105,16 @@ impl<C: Cluster> Member<C> {
         if now >= self.core.next_deadline() {
             self.core.tick(now);
         }
-        self.partitions
+        self.membership
             .maintain_lease(&mut self.core, &mut self.cx, now);
         if self.cx.shared.is_membership_expired() {
             self.cx.shared.notify_cancelled();
         }
         self.release_early_records(now);
         self.execute_actions(now);
-        let is_stopping = self.shutdown.is_in_progress();
-        self.partitions.poll_causal(
-            &mut self.core,
-            &mut self.cluster,
-            &self.cx,
-            is_stopping,
-            now,
-        );
+        let is_leaving = self.shutdown.is_in_progress() || self.is_rebalancing();
+        self.partitions
+            .poll_causal(&mut self.core, &mut self.cluster, &self.cx, is_leaving, now);
         self.stop_if_gate_failed(now);
         self.send_standalone_outputs();
         self.topics.request_initial_metadata(&mut self.cluster);
@@ -232,7 +230,7 @@ impl<C: Cluster> Member<C> {
     /// Waits for records, a wake-up or a deadline, and delivers the records to the core.
     fn receive(&mut self) {
         let wake_on_report = self.shutdown.is_in_progress()
-            || self.partitions.is_rebalancing()
+            || self.is_rebalancing()
             || self.shutdown.has_record_limit()
             || self.ordered_stream.is_some();
         let wake_at = self.partitions.causal_wake_at(&self.core, &self.cx);
@@ -301,10 +299,10 @@ impl<C: Cluster> Member<C> {
         }
         if self.cx.shared.is_stopping() {
             self.records.close_streams();
-        } else if self.partitions.is_rebalancing() {
+        } else if self.is_rebalancing() {
             self.records.withdraw_cancelled_from_streams();
         }
-        let is_leaving = self.partitions.is_revoking() || self.shutdown.is_in_progress();
+        let is_leaving = self.membership.is_revoking() || self.shutdown.is_in_progress();
         self.records.request_flush_of_streams(is_leaving);
         if let Some(stream) = &mut self.ordered_stream {
             stream.request_flush_if_blocked(&self.core, &self.cx, now);
@@ -321,8 +319,8 @@ impl<C: Cluster> Member<C> {
     }
 
     fn send_standalone_outputs(&mut self) {
-        let expects_assignment =
-            self.partitions.expects_assignment() && !self.shutdown.is_in_progress();
+        let expects_assignment = (!self.membership.has_assignment() || self.is_rebalancing())
+            && !self.shutdown.is_in_progress();
         self.writes
             .send_standalone(&mut self.core, &mut self.cluster, expects_assignment);
     }
@@ -367,11 +365,20 @@ impl<C: Cluster> Member<C> {
     }
 
     fn publish_if_due(&mut self, now: Timestamp) {
-        self.health
-            .track_activity(&self.core, &self.partitions, now);
+        if !self.is_idle() {
+            self.health.on_activity(now);
+        }
         if self.health.is_status_due(now) {
             self.check_and_publish(now);
         }
+    }
+
+    /// Returns true if the member has received an assignment, even an empty one, and has nothing to do.
+    fn is_idle(&self) -> bool {
+        self.core.is_idle()
+            && self.membership.was_ever_assigned()
+            && !self.is_rebalancing()
+            && !self.partitions.is_preparing()
     }
 
     /// Runs the periodic checks, which are due four times a second, and publishes a status snapshot.
@@ -398,9 +405,15 @@ impl<C: Cluster> Member<C> {
             .update_group_share(&mut self.cluster, &self.cx, now);
         if !self.shutdown.is_in_progress() {
             self.health.query_logs(&mut self.cluster, &self.cx, now);
+            let is_rebalancing = self.is_rebalancing();
             let subscribed = self.topics.subscriber().subscribed();
-            self.partitions
-                .audit_if_due(&self.core, &mut self.cluster, subscribed, now);
+            self.membership.audit_if_due(
+                &self.core,
+                &mut self.cluster,
+                subscribed,
+                is_rebalancing,
+                now,
+            );
         }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);
@@ -423,10 +436,12 @@ impl<C: Cluster> Member<C> {
             core: &self.core,
             cluster: &self.cluster,
             topics: &self.topics,
+            membership: &self.membership,
             partitions: &self.partitions,
             records: &self.records,
             writes: &self.writes,
             overdue_acks: &overdue_acks,
+            is_idle: self.is_idle(),
             is_stopping: self.shutdown.is_in_progress(),
         };
         self.health

@@ -1,4 +1,4 @@
-//! Sequences the steps of a rebalance across the components. The state and the rules are in [`Partitions`](super::Partitions).
+//! Sequences the steps of a rebalance across the components. The state and the rules are in `membership/` and `partitions/`.
 //!
 //! ```text
 //!   Assign  --> fetch start offsets ----------------------------------------> begin_assignment --> Cluster::assign
@@ -21,7 +21,7 @@ use keyway_core::{PartitionSlot, Timestamp};
 
 use super::Member;
 use super::context::warn_on_error;
-use super::partitions::start_position;
+use super::partitions::{Restore, start_position};
 use super::slots::{SlottedPartition, without_slots};
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::Prepared;
@@ -32,6 +32,11 @@ use crate::cluster::jobs::restore::{ResolvedStart, RestoreResponse};
 use crate::kafka::{Start, TopicPartition};
 
 impl<C: Cluster> Member<C> {
+    /// Returns true while partitions are being assigned or revoked.
+    pub(crate) fn is_rebalancing(&self) -> bool {
+        self.membership.is_revoking() || self.partitions.is_restoring()
+    }
+
     pub(super) fn on_assign(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         // The rejoin that led to this assignment may have been reported before an older event.
         self.on_rejoined(now);
@@ -48,24 +53,25 @@ impl<C: Cluster> Member<C> {
             );
             return warn_on_error(self.cluster.assign(&[]));
         }
-        let subscribed = self.partitions.reject_stale(partitions, now);
+        let subscription = self.topics.subscriber().subscription();
+        let subscribed = self.membership.reject_stale(subscription, partitions, now);
         self.assign(&subscribed, now);
     }
 
     pub(super) fn on_revoke(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         self.begin_rebalance_event(now);
-        if self.cluster.is_eager() && !partitions.is_empty() {
-            self.partitions.on_eager_revoke(now);
-        }
         self.partitions
-            .begin_revoke(&mut self.core, &mut self.cx, partitions, now);
+            .cancel_deferred(&self.cx.slots.with_slots(partitions));
+        let is_eager = self.cluster.is_eager();
+        self.membership
+            .begin_revoke(&mut self.core, &mut self.cx, partitions, is_eager, now);
         self.reclaim_all_queued(now);
         self.poll_rebalance(now);
     }
 
     pub(super) fn on_lost(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         // One response covers both, since the first would let librdkafka rejoin.
-        let mut lost = without_slots(&self.partitions.abort_revoke().unwrap_or_default());
+        let mut lost = without_slots(&self.membership.abort_revoke().unwrap_or_default());
         lost.retain(|partition| !partitions.contains(partition));
         lost.extend_from_slice(partitions);
         self.begin_rebalance_event(now);
@@ -87,22 +93,21 @@ impl<C: Cluster> Member<C> {
 
     /// Records a rebalance event, and settles the previous one if that still awaits its response.
     fn begin_rebalance_event(&mut self, now: Timestamp) {
-        self.partitions.on_coordinator_response();
+        self.membership.on_coordinator_response();
         self.records.on_rebalance();
         self.abort_revoke(now);
         if self.cluster.is_eager() {
             self.partitions.cancel_restores();
-            self.partitions.release_all_stale();
-        } else {
-            let is_stopping = self.shutdown.is_in_progress();
-            self.partitions
-                .defer_pending_assign(&mut self.cluster, is_stopping, now);
+            self.membership.release_all_stale();
+        } else if let Some(restore) = self.partitions.take_any_pending_assign() {
+            // Its partitions stay paused until their start offsets are known.
+            self.finish_assign(restore, Vec::new(), now);
         }
     }
 
     /// Ends the revoke in progress without its final commit, since the partitions may already have a new owner.
     fn abort_revoke(&mut self, now: Timestamp) {
-        let Some(revoked) = self.partitions.abort_revoke() else {
+        let Some(revoked) = self.membership.abort_revoke() else {
             return;
         };
         if !self.drop_lost(&without_slots(&revoked), now) {
@@ -113,7 +118,7 @@ impl<C: Cluster> Member<C> {
     /// Stops the partitions for which a keep-alive has found another client's commit.
     pub(super) fn yield_to_foreign_commits(&mut self, job: &KeepAliveJob, now: Timestamp) {
         let contested = self
-            .partitions
+            .membership
             .report_foreign_commits(&mut self.cx, job, now);
         if contested.is_empty() {
             return;
@@ -142,16 +147,18 @@ impl<C: Cluster> Member<C> {
 
     /// Finishes the revoke in progress once it has nothing more to wait for, and rejoins the group when that is due.
     pub(super) fn poll_rebalance(&mut self, now: Timestamp) {
-        if let Some(revoked) = self.partitions.poll_revoke(&mut self.core, &self.cx, now) {
+        if let Some(revoked) = self.membership.poll_revoke(&mut self.core, &self.cx, now) {
             self.finish_revoke(&revoked, now);
         }
         if !self.shutdown.is_in_progress() {
-            self.partitions.rejoin_if_due(&mut self.cluster, now);
+            let has_contested = self.partitions.has_contested();
+            self.membership
+                .rejoin_if_due(&mut self.cluster, has_contested, now);
         }
     }
 
     fn assign(&mut self, partitions: &[TopicPartition], now: Timestamp) {
-        self.partitions.on_assigned(&mut self.cx, partitions, now);
+        self.membership.on_assign(&mut self.cx, partitions, now);
         self.topics.on_assign(now);
         // Flush pending actions and counters first: they may refer to the slot (index) of an old partition, which is
         // about to be freed.
@@ -165,8 +172,13 @@ impl<C: Cluster> Member<C> {
         {
             Ok(slotted) => {
                 self.health.on_assignment(partitions);
-                self.partitions
-                    .begin_assign(&self.core, &mut self.cluster, slotted, now);
+                if slotted.is_empty() {
+                    warn_on_error(self.cluster.assign(&[]));
+                    self.membership.complete_assignment(now);
+                } else {
+                    self.partitions
+                        .begin_assign(&self.core, &mut self.cluster, slotted, now);
+                }
             }
             Err(reason) => {
                 self.stop_with(reason, now);
@@ -180,7 +192,7 @@ impl<C: Cluster> Member<C> {
         warn_on_error(self.cluster.unassign(&without_slots(partitions)));
         if self.cluster.is_eager() {
             // An eager protocol revokes everything and then assigns again. Otherwise the remaining partitions are final.
-            self.partitions.await_assignment();
+            self.membership.await_assignment();
         } else if !is_clean {
             self.restart_remaining(now);
         }
@@ -188,7 +200,7 @@ impl<C: Cluster> Member<C> {
 
     /// Ends the assignments of lost partitions, and unassigns them. Returns true if nothing was left to commit.
     fn drop_lost(&mut self, partitions: &[TopicPartition], now: Timestamp) -> bool {
-        let lost = self.partitions.on_lost(&mut self.cx, partitions);
+        let lost = self.membership.on_lost(&mut self.cx, partitions);
         let is_clean = self.end_without_commit(&lost, now);
         warn_on_error(self.cluster.unassign(partitions));
         is_clean
@@ -224,9 +236,14 @@ impl<C: Cluster> Member<C> {
             return self.start_deferred(response.id, &resolved, now);
         };
         let starts = self.begin_assignments(&restore.take_resolved(&resolved), now);
+        self.finish_assign(restore, starts, now);
+    }
+
+    fn finish_assign(&mut self, restore: Restore, starts: Vec<Start>, now: Timestamp) {
         let is_stopping = self.shutdown.is_in_progress();
         self.partitions
-            .finish_assign(&mut self.cluster, restore, starts, is_stopping, now);
+            .finish_assign(&mut self.cluster, restore, starts, is_stopping);
+        self.membership.complete_assignment(now);
     }
 
     /// Starts partitions that were assigned, and paused until their start offsets were known.
@@ -274,6 +291,7 @@ impl<C: Cluster> Member<C> {
                         state,
                         now,
                     );
+                    self.membership.begin_assignment(&mut self.core, slot);
                     self.stop_on_error(result, now);
                 }
                 self.partitions.place_topic_lists(&mut self.core, &self.cx);
@@ -307,6 +325,7 @@ impl<C: Cluster> Member<C> {
                         (found, offset),
                         now,
                     );
+                    self.membership.begin_assignment(&mut self.core, slot);
                     self.topics.report_known_ids(&mut self.core, &self.cx);
                     // Before the next poll: a record or an EOF from the old position would turn unread offsets into gaps.
                     let tp = self.cx.slots.partition(slot).clone();

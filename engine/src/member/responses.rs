@@ -31,17 +31,14 @@ impl<C: Cluster> Member<C> {
             Response::KeptAlive(job) => {
                 // First, so that the core plans no other commit of those partitions.
                 self.yield_to_foreign_commits(&job, now);
-                self.partitions.on_keep_alive_response(
-                    &mut self.core,
-                    &mut self.cluster,
-                    &self.cx,
-                    &job,
-                    now,
-                );
+                self.membership
+                    .on_keep_alive_response(&mut self.core, &self.cx, &job, now);
+                self.partitions
+                    .request_deferred_restores(&self.core, &mut self.cluster);
             }
             Response::MetadataNotStored(partition) => {
                 self.cx.owned.distrust_metadata();
-                self.partitions.renew_lease(&mut self.core, &self.cx, now);
+                self.membership.renew_lease(&mut self.core, &self.cx, now);
                 let result =
                     self.writes
                         .on_metadata_not_stored(&mut self.core, &self.cx, partition, now);
@@ -73,13 +70,20 @@ impl<C: Cluster> Member<C> {
             Response::LogEndsFetched(ends) => self.on_log_ends(ends, now),
             Response::Audited(..) if self.shutdown.is_in_progress() => {}
             Response::Audited(round, result) => {
-                if self.partitions.accept_empty_assignment(round, &result, now) {
+                let is_rebalancing = self.is_rebalancing();
+                if self
+                    .membership
+                    .accept_empty_assignment(round, &result, is_rebalancing, now)
+                {
                     self.health.on_assignment(&[]);
                 }
-                if self
-                    .partitions
-                    .on_audit(&mut self.cluster, &self.cx, (round, result), now)
-                {
+                if self.membership.on_audit(
+                    &mut self.cluster,
+                    &self.cx,
+                    (round, result),
+                    is_rebalancing,
+                    now,
+                ) {
                     self.topics.resubscribe(&mut self.cluster, now);
                 }
             }
@@ -146,9 +150,9 @@ impl<C: Cluster> Member<C> {
             .end_supplied_riders(&mut self.core, &self.cx, finished, false, now);
         let mut parts = finished.partitions.iter();
         if parts.all(|part| part.answer != CommitAnswer::Unknown) {
-            self.partitions.on_coordinator_response();
+            self.membership.on_coordinator_response();
         }
-        self.partitions.renew_lease(&mut self.core, &self.cx, now);
+        self.membership.renew_lease(&mut self.core, &self.cx, now);
         let format = self.core.map_format();
         self.core.commit_finished(finished, now);
         log_format_change(format, self.core.map_format());
@@ -173,9 +177,9 @@ impl<C: Cluster> Member<C> {
         self.writes
             .on_transaction_finished(&self.cx, &mut response, now);
         if !response.got_no_response {
-            self.partitions.on_coordinator_response();
+            self.membership.on_coordinator_response();
         }
-        self.partitions.renew_lease(&mut self.core, &self.cx, now);
+        self.membership.renew_lease(&mut self.core, &self.cx, now);
         let format = self.core.map_format();
         self.core.transaction_ended(&mut response.end, now);
         log_format_change(format, self.core.map_format());
@@ -205,7 +209,7 @@ impl<C: Cluster> Member<C> {
                 .log_matches(found, |error| self.health.latch_error(error, now));
             self.health.on_topic_list(&self.topics, found);
             if self.topics.observe_listed_counts(found) {
-                self.partitions.on_count_changed(now);
+                self.membership.on_count_changed(now);
             }
         }
         let is_stopping = self.shutdown.is_in_progress();
@@ -219,7 +223,7 @@ impl<C: Cluster> Member<C> {
         self.health.on_topic_ids(&self.topics, response, now);
         let (has_new_count, recreated) = self.topics.on_ids(response, now);
         if has_new_count {
-            self.partitions.on_count_changed(now);
+            self.membership.on_count_changed(now);
         }
         self.partitions
             .detect_deleted_topics(&mut self.core, response, now);

@@ -321,7 +321,7 @@ impl<C: Cluster> Member<C> {
             return false;
         }
         let is_purged =
-            now < plan.runs_until || self.partitions.purge_all_writes(&self.core, &self.cx);
+            now < plan.runs_until || self.membership.purge_all_writes(&self.core, &self.cx);
         self.poll_final_commit(plan, now) && (is_purged || now >= plan.purges_until())
     }
 

@@ -7,6 +7,7 @@ use keyway_core::{Core, Leases};
 use super::context::Context;
 use super::core_config::{core_config, new_gate};
 use super::health::HealthMonitor;
+use super::membership::Membership;
 use super::ordered_stream::OrderedStream;
 use super::partitions::Partitions;
 use super::records::Records;
@@ -59,7 +60,7 @@ impl<C: Cluster> Member<C> {
         let mut core = Core::with_config(config, leases, new_gate(settings), cx.now());
         let records = Records::new(settings, &mut core, pools, reports, seed);
         let prepared = inbox.sender().replies(Inbound::Prepared);
-        let partitions = Partitions::new::<C>(settings, prepared);
+        let partitions = Partitions::new(settings, prepared);
         let now = cx.now();
         let health = HealthMonitor::new(settings, &cx, now);
         cx.record_event("started", "the engine has started".to_owned());
@@ -71,6 +72,7 @@ impl<C: Cluster> Member<C> {
             ordered_stream: OrderedStream::of(settings, inbox.sender().replies(Inbound::Stream)),
             inbox,
             topics: Topics::new(settings, refresh_schedule),
+            membership: Membership::new::<C>(settings),
             partitions,
             writes: Writes::new(settings),
             health,

@@ -21,6 +21,7 @@ impl<C: Cluster> Member<C> {
         let deadlines = self
             .shutdown
             .deadlines()
+            .chain(self.membership.deadlines())
             .chain(self.partitions.deadlines(&self.core, now))
             .chain(self.records.deferred().rate_limited_until(now));
         // Ignore deadlines in the past: their owners are waiting for an event, not for time.
@@ -33,11 +34,6 @@ impl<C: Cluster> Member<C> {
     /// Returns true while the start offset of an assigned partition is unknown.
     pub(crate) fn is_restoring(&self) -> bool {
         self.partitions.is_restoring()
-    }
-
-    /// Returns true while partitions are being assigned or revoked.
-    pub(crate) fn is_rebalancing(&self) -> bool {
-        self.partitions.is_rebalancing()
     }
 
     /// Publishes the current status, without running the periodic checks.

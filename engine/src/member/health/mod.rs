@@ -56,6 +56,7 @@ use self::unhandled_share::UnhandledShares;
 use self::waits::WaitWatch;
 use super::context::Context;
 use super::gate::EngineCore;
+use super::membership::Membership;
 use super::partitions::Partitions;
 use super::records::Records;
 use super::topics::Topics;
@@ -114,10 +115,12 @@ pub(crate) struct MemberView<'a, C> {
     pub(crate) core: &'a EngineCore,
     pub(crate) cluster: &'a C,
     pub(crate) topics: &'a Topics,
+    pub(crate) membership: &'a Membership,
     pub(crate) partitions: &'a Partitions,
     pub(crate) records: &'a Records,
     pub(crate) writes: &'a Writes,
     pub(crate) overdue_acks: &'a [Trouble],
+    pub(crate) is_idle: bool,
     pub(crate) is_stopping: bool,
 }
 
@@ -264,16 +267,9 @@ impl HealthMonitor {
 
 // Publishing the status snapshot and the metrics.
 impl HealthMonitor {
-    /// Resets the idle time if the member has work to do.
-    pub(crate) fn track_activity(
-        &mut self,
-        core: &EngineCore,
-        partitions: &Partitions,
-        now: Timestamp,
-    ) {
-        if !is_idle(core, partitions) {
-            self.active_at = now;
-        }
+    /// Resets the idle time.
+    pub(crate) fn on_activity(&mut self, now: Timestamp) {
+        self.active_at = now;
     }
 
     /// Requests log end offsets and retention settings, if that is due.
@@ -370,7 +366,7 @@ impl HealthMonitor {
         };
         let mut status = Status {
             at_millis,
-            ownership: view.partitions.ownership().clone(),
+            ownership: view.membership.ownership().clone(),
             causal,
             client_error: self.recent_transient_error(now).cloned(),
             are_transactions_full: view.core.are_transactions_full(),
@@ -388,7 +384,7 @@ impl HealthMonitor {
         of_topics.extend(conflicting_keys);
         of_topics.extend_from_slice(view.overdue_acks);
         of_topics.extend(self.fetch_states.troubles(&status, now));
-        of_topics.extend(view.partitions.unowned_troubles(now));
+        of_topics.extend(view.membership.unowned_troubles(now));
         of_topics.extend(view.partitions.causal_trouble(now));
         of_topics.extend(self.unhandled_shares.troubles(&cx.slots, view.writes, now));
         of_topics.extend(self.outages.troubles(&status, &lanes, now));
@@ -458,10 +454,7 @@ impl HealthMonitor {
         };
         // A transaction may abort, and its records then run again. Those that no commit can store are as good as on hold.
         let awaits_transaction = status.staged > 0 && !view.core.is_all_settled();
-        if !is_idle(view.core, view.partitions)
-            || awaits_transaction
-            || status.partitions.iter().any(is_lagging)
-        {
+        if !view.is_idle || awaits_transaction || status.partitions.iter().any(is_lagging) {
             self.active_at = now;
             return None;
         }
@@ -473,12 +466,4 @@ impl HealthMonitor {
         let completed_at = view.records.last_completed_at().unwrap_or(Timestamp::ZERO);
         Some(now.since(self.active_at.max(completed_at)))
     }
-}
-
-/// Returns true if the member has received an assignment, even an empty one, and has nothing to do.
-fn is_idle(core: &EngineCore, partitions: &Partitions) -> bool {
-    core.is_idle()
-        && partitions.was_ever_assigned()
-        && !partitions.is_rebalancing()
-        && !partitions.is_preparing()
 }

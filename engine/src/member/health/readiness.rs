@@ -20,7 +20,7 @@ impl<C> SnapshotBuilder<'_, C> {
         } = *self;
         let partitions = view.partitions;
         let mut not_ready = Vec::new();
-        if !partitions.has_assignment() {
+        if !view.membership.has_assignment() {
             not_ready.push(NotReady::Unassigned);
         }
         not_ready.extend(self.not_ready_restoring());
@@ -53,7 +53,7 @@ impl<C> SnapshotBuilder<'_, C> {
         }
         let partition = |slot| cx.slots.partition(slot).clone();
         not_ready.extend(cx.owned.overdue(view.core.due_commits(), partition, now));
-        not_ready.extend(partitions.not_ready_lease_expired(view.core, cx, now));
+        not_ready.extend(view.membership.not_ready_lease_expired(view.core, cx, now));
         let is_open = |circuit| CircuitStatus::of(circuit, now).holds();
         let routes = core.routes.iter();
         let open: Vec<_> = routes

@@ -124,9 +124,7 @@ impl Partitions {
             found.restored.rider.clone(),
             found.stored.clone(),
         );
-        if self.lease.assigns_by_topic_id() {
-            core.topic_identified(slot);
-        }
+
         let partition = cx.slots.partition(slot);
         cx.shared
             .topic_ids()

@@ -9,26 +9,18 @@
 //! delivery.
 
 mod assignments;
-mod audit;
 mod causal;
-mod contested;
 mod continuity;
 mod descriptors;
-mod eager_pause;
-mod keep_alive;
-mod lease;
 mod merges;
 mod omissions;
 mod pauses;
 mod preparations;
-mod rebalance;
-mod rejoins;
 mod restores;
 mod retention;
-mod stale;
 mod topic_lists;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,17 +29,12 @@ use keyway_offsets::Progress;
 use keyway_rider::descriptor::FoldState;
 
 pub(super) use self::assignments::start_position;
-use self::audit::Audit;
 use self::causal::CausalRequests;
 pub(super) use self::causal::CausalUpdate;
-use self::eager_pause::EagerPause;
-use self::lease::Lease;
-pub(super) use self::lease::LeaseTimes;
 pub(crate) use self::pauses::PauseTarget;
 use self::pauses::Pauses;
 use self::preparations::Preparations;
-use self::rebalance::Rebalances;
-use self::rejoins::Rejoins;
+pub(super) use self::restores::Restore;
 use self::restores::Restores;
 use self::retention::OutOfRangeMaps;
 use self::topic_lists::TopicLists;
@@ -67,27 +54,22 @@ use crate::cluster::jobs::topics::TopicIdsFetched;
 use crate::cluster::metadata::encoder::Omission;
 use crate::config::resolved::{OffsetResets, Settings};
 use crate::config::sequencing::Sequencing;
-use crate::kafka::{ClientError, TopicPartition, max_poll_interval};
+use crate::kafka::{ClientError, TopicPartition};
 use crate::status::health::NotReady;
 use crate::status::snapshot::Trouble;
 
 /// The member's subscription, group membership and assignments.
 pub(crate) struct Partitions {
     subscription: Arc<Subscription>,
-    has_consumer_protocol: bool,
-    rebalances: Rebalances,
-    eager_pause: EagerPause,
+
     restores: Restores,
-    rejoins: Rejoins,
-    /// Assigned partitions outside the subscription, which only a rejoin gives up.
-    stale: HashSet<TopicPartition>,
-    audit: Audit,
+
     out_of_range: OutOfRangeMaps,
     resets: OffsetResets,
     causal: CausalRequests,
     pauses: Pauses,
     preparations: Preparations,
-    lease: Lease,
+
     riders: RiderSettings,
     fold_settings: FoldSettings,
     /// What the commits of assigned partitions say of their folds.
@@ -103,27 +85,19 @@ pub(crate) struct Partitions {
 }
 
 impl Partitions {
-    /// Creates the component and starts the membership lease. `prepared` receives the results of the `prepare` hook.
-    pub(crate) fn new<C: Cluster>(settings: &Settings, prepared: Replies<Prepared>) -> Self {
+    ///  `prepared` receives the results of the `prepare` hook.
+    pub(crate) fn new(settings: &Settings, prepared: Replies<Prepared>) -> Self {
         Self {
             subscription: Arc::clone(&settings.subscription),
-            has_consumer_protocol: settings.has_consumer_protocol(),
-            rebalances: Rebalances::new(settings.revoke_wait),
-            eager_pause: EagerPause::default(),
+
             restores: Restores::default(),
-            rejoins: Rejoins::default(),
-            stale: HashSet::new(),
-            audit: Audit::new(
-                settings.has_consumer_protocol(),
-                settings.revoke_wait,
-                max_poll_interval(&settings.client.client),
-            ),
+
             out_of_range: OutOfRangeMaps::default(),
             resets: settings.resets,
             causal: CausalRequests::new(settings),
             pauses: Pauses::default(),
             preparations: Preparations::new(settings.hooks.clone(), prepared),
-            lease: Lease::new::<C>(settings),
+
             riders: settings.riders.clone(),
             fold_settings: settings.hooks.folds.clone(),
             folds: BTreeMap::new(),
@@ -141,10 +115,7 @@ impl Partitions {
         core: &EngineCore,
         now: Timestamp,
     ) -> impl Iterator<Item = Timestamp> {
-        self.rebalances
-            .deadlines()
-            .chain(self.rejoins.deadline())
-            .chain(self.causal.deadlines(core, now))
+        self.causal.deadlines(core, now)
     }
 }
 
@@ -238,7 +209,7 @@ impl Partitions {
         core: &mut EngineCore,
         cluster: &mut impl Cluster,
         cx: &Context,
-        is_stopping: bool,
+        is_leaving: bool,
         now: Timestamp,
     ) {
         if core.gate().as_causal().is_none() {
@@ -246,7 +217,7 @@ impl Partitions {
         }
         self.causal
             .poll(core, cluster, &cx.slots, self.subscription.names(), now);
-        let is_leaving = is_stopping || self.is_rebalancing();
+
         self.causal.commit_early(core, is_leaving, now);
     }
 
@@ -329,12 +300,12 @@ impl Partitions {
         self.restores.last_error()
     }
 
-    pub(crate) fn causal_error(&self) -> Option<&ClientError> {
-        self.causal.last_error()
+    pub(crate) fn on_commit_sent(&mut self, now: Timestamp) {
+        self.causal.on_commit_sent(now);
     }
 
-    pub(crate) fn on_count_changed(&mut self, now: Timestamp) {
-        self.audit.on_count_changed(now);
+    pub(crate) fn causal_error(&self) -> Option<&ClientError> {
+        self.causal.last_error()
     }
 
     pub(crate) fn detect_deleted_topics(
@@ -355,19 +326,6 @@ impl Partitions {
             done: sum(|progress| progress.done),
             total: sum(|progress| progress.total),
             partitions: all.into_iter().map(|progress| progress.partition).collect(),
-        })
-    }
-
-    /// Returns the reason for not being ready while the membership lease is expired.
-    pub(crate) fn not_ready_lease_expired(
-        &self,
-        core: &EngineCore,
-        cx: &Context,
-        now: Timestamp,
-    ) -> Option<NotReady> {
-        Some(NotReady::LeaseExpired {
-            lasting: now.since(core.lease_expired_at()?),
-            error: cx.owned.any_commit_error(),
         })
     }
 }

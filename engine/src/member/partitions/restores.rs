@@ -101,12 +101,6 @@ impl Restores {
         self.pending_assign.iter().chain(&self.deferred)
     }
 
-    pub(super) fn has_contested(&self) -> bool {
-        self.deferred
-            .iter()
-            .any(|restore| restore.request == Request::Contested)
-    }
-
     pub(super) fn longest_wait(&self, now: Timestamp) -> Option<Duration> {
         let since = self.all_restores().map(|restore| restore.since).min();
         since.map(|since| now.since(since))
@@ -149,16 +143,23 @@ impl Partitions {
             .collect()
     }
 
-    /// Acknowledges the pending assign event now. Its partitions stay paused until their start offsets are known.
-    pub(crate) fn defer_pending_assign(
-        &mut self,
-        cluster: &mut impl Cluster,
-        is_stopping: bool,
-        now: Timestamp,
-    ) {
-        if let Some(restore) = self.restores.pending_assign.take() {
-            self.finish_assign(cluster, restore, Vec::new(), is_stopping, now);
+    /// Takes the partitions of the unacknowledged assign event.
+    pub(crate) fn take_any_pending_assign(&mut self) -> Option<Restore> {
+        self.restores.pending_assign.take()
+    }
+
+    /// Stops waiting for the start offsets of these partitions.
+    pub(crate) fn cancel_deferred(&mut self, partitions: &[SlottedPartition]) {
+        for (slot, _) in partitions {
+            self.restores.remove_deferred(*slot);
         }
+    }
+
+    pub(crate) fn has_contested(&self) -> bool {
+        self.restores
+            .deferred
+            .iter()
+            .any(|restore| restore.request == Request::Contested)
     }
 
     /// Returns true while the start offset of an assigned partition is unknown.
@@ -174,7 +175,7 @@ impl Partitions {
             .collect()
     }
 
-    /// Requests the start offsets of newly assigned partitions. An empty assignment is acknowledged immediately.
+    /// Requests the start offsets of newly assigned partitions.
     pub(crate) fn begin_assign(
         &mut self,
         core: &EngineCore,
@@ -182,10 +183,6 @@ impl Partitions {
         partitions: Vec<SlottedPartition>,
         now: Timestamp,
     ) {
-        if partitions.is_empty() {
-            warn_on_error(cluster.assign(&[]));
-            return self.rebalances.complete_assignment(now);
-        }
         // There is no need to wait for an in-flight commit from the previous group membership. Either the coordinator
         // rejects that commit, or librdkafka has not sent it yet, in which case the restorer waits for it.
         let mut restore = Restore::new(partitions, now);
@@ -287,7 +284,6 @@ impl Partitions {
         restore: Restore,
         mut starts: Vec<Start>,
         is_stopping: bool,
-        now: Timestamp,
     ) {
         if is_stopping {
             // No record of these partitions has started, so they can be released without a commit.
@@ -302,7 +298,7 @@ impl Partitions {
             epoch_bound: None,
         }));
         warn_on_error(cluster.assign(&starts));
-        self.rebalances.complete_assignment(now);
+
         if !deferred.is_empty() {
             tracing::warn!(
                 partitions = ?deferred,

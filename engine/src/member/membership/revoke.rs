@@ -1,10 +1,8 @@
-//! The state of a rebalance. Record processing continues while a revoke waits for handlers and its final commit.
-
-use std::time::Duration;
+//! A revoke waits for its partitions' running handlers and final commit. The other partitions continue meanwhile.
 
 use keyway_core::{CommitReason, PartitionSlot, Timestamp};
 
-use super::Partitions;
+use super::{Membership, record_rebalance};
 use crate::base::metrics;
 use crate::base::runbook;
 use crate::cluster::owned::OwnedPartitions;
@@ -13,17 +11,8 @@ use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::member::slots::{SlottedPartition, without_slots};
 
-/// The revoke in progress, and whether the member has its assignment.
-pub(super) struct Rebalances {
-    revoke_wait: Duration,
-    revoke: Option<PendingRevoke>,
-    /// True if the member has its full assignment, which may be empty.
-    has_assignment: bool,
-    first_assigned_at: Option<Timestamp>,
-}
-
 /// Partitions that are being revoked.
-struct PendingRevoke {
+pub(super) struct PendingRevoke {
     partitions: Vec<SlottedPartition>,
     since: Timestamp,
     /// The deadline for running handlers.
@@ -33,6 +22,10 @@ struct PendingRevoke {
 }
 
 impl PendingRevoke {
+    pub(super) fn deadlines(&self) -> [Timestamp; 2] {
+        [self.handler_deadline, self.commit_deadline]
+    }
+
     /// Drives the final commit. Returns true once the handlers, the writes and that commit have finished or timed out.
     fn poll(&self, core: &mut EngineCore, owned: &OwnedPartitions, now: Timestamp) -> bool {
         let slots: Vec<_> = self.partitions.iter().map(|(slot, _)| *slot).collect();
@@ -66,67 +59,10 @@ fn purge_writes(core: &EngineCore, owned: &OwnedPartitions, slots: &[PartitionSl
     !slots.iter().any(|slot| core.has_writes_in_flight(*slot))
 }
 
-impl Rebalances {
-    pub(super) fn new(revoke_wait: Duration) -> Self {
-        Self {
-            revoke_wait,
-            revoke: None,
-            has_assignment: false,
-            first_assigned_at: None,
-        }
-    }
-
-    pub(super) fn is_revoking(&self) -> bool {
-        self.revoke.is_some()
-    }
-
-    /// Returns the deadlines of the revoke in progress.
-    pub(super) fn deadlines(&self) -> impl Iterator<Item = Timestamp> {
-        let revoke = self.revoke.iter();
-        revoke.flat_map(|revoke| [revoke.handler_deadline, revoke.commit_deadline])
-    }
-
-    /// Records that the member has received its full assignment, which may be empty.
-    pub(super) fn complete_assignment(&mut self, now: Timestamp) {
-        self.has_assignment = true;
-        self.first_assigned_at.get_or_insert(now);
-    }
-}
-
-impl Partitions {
-    /// Returns true while partitions are being assigned or revoked.
-    pub(crate) fn is_rebalancing(&self) -> bool {
-        self.is_revoking() || self.is_restoring()
-    }
-
+impl Membership {
     /// Returns true while a revoke waits for running handlers or its final commit.
     pub(crate) fn is_revoking(&self) -> bool {
-        self.rebalances.is_revoking()
-    }
-
-    /// Returns true if the member has its full assignment, which may be empty.
-    pub(crate) fn has_assignment(&self) -> bool {
-        self.rebalances.has_assignment
-    }
-
-    /// Returns true if more partitions may be about to start.
-    pub(crate) fn expects_assignment(&self) -> bool {
-        !self.has_assignment() || self.is_rebalancing()
-    }
-
-    /// Marks the member as unassigned until the next assignment.
-    pub(crate) fn await_assignment(&mut self) {
-        self.rebalances.has_assignment = false;
-    }
-
-    pub(crate) fn was_ever_assigned(&self) -> bool {
-        self.rebalances.first_assigned_at.is_some()
-    }
-
-    /// Returns zero before the first assignment.
-    pub(crate) fn time_since_first_assignment(&self, now: Timestamp) -> Duration {
-        let first = self.rebalances.first_assigned_at;
-        first.map_or(Duration::ZERO, |first| now.since(first))
+        self.revoke.is_some()
     }
 
     /// Drives the revoke in progress. Returns its partitions once it has finished waiting.
@@ -137,7 +73,6 @@ impl Partitions {
         now: Timestamp,
     ) -> Option<Vec<SlottedPartition>> {
         let revoke = self
-            .rebalances
             .revoke
             .take_if(|revoke| revoke.poll(core, &cx.owned, now))?;
         metrics::sample(
@@ -155,21 +90,7 @@ impl Partitions {
 
     /// Stops waiting for the revoke in progress, and returns its partitions.
     pub(crate) fn abort_revoke(&mut self) -> Option<Vec<SlottedPartition>> {
-        Some(self.rebalances.revoke.take()?.partitions)
-    }
-
-    /// Reports a new assignment, and schedules its audit.
-    pub(crate) fn on_assigned(
-        &mut self,
-        cx: &mut Context,
-        partitions: &[TopicPartition],
-        now: Timestamp,
-    ) {
-        tracing::info!(?partitions, "partitions are assigned");
-        record_rebalance(cx, "assigned", partitions);
-        self.eager_pause.end(now);
-
-        self.audit.on_rebalance(now);
+        Some(self.revoke.take()?.partitions)
     }
 
     /// Stops dispatching records of these partitions, and starts to wait for their handlers.
@@ -178,51 +99,28 @@ impl Partitions {
         core: &mut EngineCore,
         cx: &mut Context,
         partitions: &[TopicPartition],
+        is_eager: bool,
         now: Timestamp,
     ) {
+        if is_eager && !partitions.is_empty() {
+            self.eager_pause.begin(now);
+        }
         tracing::info!(?partitions, "partitions are revoked");
         record_rebalance(cx, "revoked", partitions);
         self.release_stale(partitions);
         self.audit.on_rebalance(now);
         let partitions = cx.slots.with_slots(partitions);
         for (slot, partition) in &partitions {
-            self.restores.remove_deferred(*slot);
             core.revoking(*slot);
             cx.notify(|observer| observer.revoked(partition));
         }
         cx.shared.notify_cancelled();
-        let handler_deadline = now.after(self.rebalances.revoke_wait);
-        self.rebalances.revoke = Some(PendingRevoke {
+        let handler_deadline = now.after(self.revoke_wait);
+        self.revoke = Some(PendingRevoke {
             partitions,
             since: now,
             handler_deadline,
-            commit_deadline: handler_deadline.after(self.rebalances.revoke_wait),
+            commit_deadline: handler_deadline.after(self.revoke_wait),
         });
-    }
-
-    /// Reports lost partitions, and returns those whose assignments have to end.
-    pub(crate) fn on_lost(
-        &mut self,
-        cx: &mut Context,
-        partitions: &[TopicPartition],
-    ) -> Vec<SlottedPartition> {
-        tracing::warn!(
-            ?partitions,
-            runbook = runbook::PARTITIONS_LOST,
-            "partitions are lost: their next owner will reprocess uncommitted records"
-        );
-        record_rebalance(cx, "lost", partitions);
-        self.eager_pause.cancel();
-        self.release_stale(partitions);
-        self.await_assignment();
-        cx.slots.with_slots(partitions)
-    }
-}
-
-/// Counts a rebalance event and adds it to the status history. `verb` is `assigned`, `revoked` or `lost`.
-fn record_rebalance(cx: &mut Context, verb: &'static str, partitions: &[TopicPartition]) {
-    metrics::count_one(metrics::REBALANCES, verb);
-    if !partitions.is_empty() {
-        cx.record_partition_event(verb, partitions);
     }
 }

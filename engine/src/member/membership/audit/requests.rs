@@ -12,19 +12,20 @@ use crate::cluster::jobs::topics::{AuditResult, TopicQuery};
 use crate::kafka::TopicPartition;
 use crate::member::context::{Context, warn_on_error};
 use crate::member::gate::EngineCore;
-use crate::member::partitions::Partitions;
+use crate::member::membership::Membership;
 use crate::status::snapshot::{Ownership, Trouble, TroubleKind};
 
-impl Partitions {
+impl Membership {
     /// Requests an audit of the group's assignment, if one is due.
     pub(crate) fn audit_if_due(
         &mut self,
         core: &EngineCore,
         cluster: &mut impl Cluster,
         subscribed: &BTreeSet<Arc<str>>,
+        is_rebalancing: bool,
         now: Timestamp,
     ) {
-        let activity = if self.expects_assignment() {
+        let activity = if !self.has_assignment || is_rebalancing {
             Activity::Unassigned
         } else if core.lease_expired_at().is_some() {
             Activity::LeaseExpired
@@ -50,16 +51,17 @@ impl Partitions {
         &mut self,
         round: u64,
         result: &AuditResult,
+        is_rebalancing: bool,
         now: Timestamp,
     ) -> bool {
         let is_accepted = round == self.audit.round
             && self.has_consumer_protocol
             && !self.has_assignment()
-            && !self.is_rebalancing()
+            && !is_rebalancing
             && matches!(result, AuditResult::Stable(owners) if owners.is_spare);
         if is_accepted {
             tracing::info!("the group has no partition left for this member");
-            self.rebalances.complete_assignment(now);
+            self.complete_assignment(now);
         }
         is_accepted
     }
@@ -71,6 +73,7 @@ impl Partitions {
         cluster: &mut impl Cluster,
         cx: &Context,
         (round, result): (u64, AuditResult),
+        is_rebalancing: bool,
         now: Timestamp,
     ) -> bool {
         if round != self.audit.round {
@@ -79,7 +82,7 @@ impl Partitions {
         let member = MemberView {
             owns: &|partition| cx.slots.is_assigned(partition),
             has_assignment: self.has_assignment(),
-            is_rebalancing: self.is_rebalancing(),
+            is_rebalancing,
             is_eager: cluster.is_eager(),
         };
         let is_unexplained = self.ownership().error().is_none() && !self.has_assignment();
@@ -105,6 +108,11 @@ impl Partitions {
             warn_on_error(cluster.rejoin());
         }
         repair == Repair::Resubscribe
+    }
+
+    /// Schedules an audit, since the assignor may not have seen the new partition count.
+    pub(crate) fn on_count_changed(&mut self, now: Timestamp) {
+        self.audit.on_count_changed(now);
     }
 
     pub(crate) fn ownership(&self) -> &Ownership {

@@ -6,18 +6,20 @@
 
 use keyway_core::Timestamp;
 
-use super::Partitions;
+use super::Membership;
+use crate::api::subscription::Subscription;
 use crate::base::runbook;
 use crate::kafka::TopicPartition;
 
-impl Partitions {
+impl Membership {
     /// Returns the subscribed partitions of an assignment. Reports the others, and schedules a rejoin if they need one.
     pub(crate) fn reject_stale(
         &mut self,
+        subscription: &Subscription,
         assigned: &[TopicPartition],
         now: Timestamp,
     ) -> Vec<TopicPartition> {
-        let is_subscribed = |partition: &TopicPartition| self.subscription.reads(&partition.topic);
+        let is_subscribed = |partition: &TopicPartition| subscription.reads(&partition.topic);
         let (subscribed, stale): (Vec<_>, Vec<_>) =
             assigned.iter().cloned().partition(is_subscribed);
         if stale.is_empty() {

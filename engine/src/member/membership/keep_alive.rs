@@ -2,20 +2,20 @@
 
 use std::collections::HashMap;
 
-use keyway_core::{CommitAnswer, KeepAlive, Timestamp};
+use keyway_core::{CommitAnswer, KeepAlive, PartitionSlot, Timestamp};
 
-use super::Partitions;
+use super::Membership;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::commits::{KeepAliveJob, Resend};
 use crate::kafka::{TopicId, TopicPartition};
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
+use crate::status::health::NotReady;
 
-impl Partitions {
+impl Membership {
     /// Records that a commit was sent. It is retried until the coordinator responds.
     pub(crate) fn on_commit_sent(&mut self, now: Timestamp) {
         self.lease.request_sent(now);
-        self.causal.on_commit_sent(now);
     }
 
     /// Records any response of the coordinator, even an error.
@@ -38,6 +38,26 @@ impl Partitions {
         now: Timestamp,
     ) {
         self.lease.maintain(core, cx, now);
+    }
+
+    /// Returns the reason for not being ready while the membership lease is expired.
+    pub(crate) fn not_ready_lease_expired(
+        &self,
+        core: &EngineCore,
+        cx: &Context,
+        now: Timestamp,
+    ) -> Option<NotReady> {
+        Some(NotReady::LeaseExpired {
+            lasting: now.since(core.lease_expired_at()?),
+            error: cx.owned.any_commit_error(),
+        })
+    }
+
+    /// Tells the core if the coordinator itself revokes the partitions of a recreated topic, which makes keep-alives safe.
+    pub(crate) fn begin_assignment(&self, core: &mut EngineCore, slot: PartitionSlot) {
+        if self.lease.assigns_by_topic_id() {
+            core.topic_identified(slot);
+        }
     }
 
     pub(crate) fn send_keep_alive(
@@ -75,7 +95,6 @@ impl Partitions {
     pub(crate) fn on_keep_alive_response(
         &mut self,
         core: &mut EngineCore,
-        cluster: &mut impl Cluster,
         cx: &Context,
         job: &KeepAliveJob,
         now: Timestamp,
@@ -95,6 +114,5 @@ impl Partitions {
         }
         self.renew_lease(core, cx, now);
         core.keep_alive_finished(&job.plan, &results, now);
-        self.request_deferred_restores(core, cluster);
     }
 }

@@ -23,7 +23,7 @@ pub(super) enum EagerPause {
 }
 
 impl EagerPause {
-    fn begin(&mut self, now: Timestamp) {
+    pub(super) fn begin(&mut self, now: Timestamp) {
         if *self == Self::None {
             *self = Self::Since(now);
         }
@@ -53,13 +53,6 @@ impl EagerPause {
              `partition.assignment.strategy=cooperative-sticky`",
             Setting("revoke_wait")
         );
-    }
-}
-
-impl super::Partitions {
-    /// Records that an eager rebalance has stopped all of this member's partitions.
-    pub(crate) fn on_eager_revoke(&mut self, now: Timestamp) {
-        self.eager_pause.begin(now);
     }
 }
 

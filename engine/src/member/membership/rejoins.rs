@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keyway_core::Timestamp;
 
-use super::Partitions;
+use super::Membership;
 use crate::cluster::Cluster;
 use crate::member::context::warn_on_error;
 
@@ -44,11 +44,16 @@ impl Rejoins {
     }
 }
 
-impl Partitions {
+impl Membership {
     /// Rejoins the group after the backoff, unless a rebalance has revoked the contested and stale partitions meanwhile.
-    pub(crate) fn rejoin_if_due(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
+    pub(crate) fn rejoin_if_due(
+        &mut self,
+        cluster: &mut impl Cluster,
+        has_contested: bool,
+        now: Timestamp,
+    ) {
         // Under the consumer protocol, leaving would cut a revoke short.
-        if self.rebalances.is_revoking() {
+        if self.is_revoking() {
             return;
         }
         let is_due = self
@@ -56,7 +61,7 @@ impl Partitions {
             .due_at
             .take_if(|due_at| *due_at <= now)
             .is_some();
-        if is_due && (self.restores.has_contested() || !self.stale.is_empty()) {
+        if is_due && (has_contested || !self.stale.is_empty()) {
             self.await_assignment();
             warn_on_error(cluster.rejoin());
         }

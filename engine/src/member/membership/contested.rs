@@ -8,13 +8,13 @@
 
 use keyway_core::Timestamp;
 
-use super::Partitions;
+use super::Membership;
 use crate::base::runbook;
 use crate::cluster::jobs::commits::KeepAliveJob;
 use crate::member::context::Context;
 use crate::member::slots::{SlottedPartition, without_slots};
 
-impl Partitions {
+impl Membership {
     /// Reports the assignments whose keep-alive has yielded, schedules a rejoin, and returns them.
     pub(crate) fn report_foreign_commits(
         &mut self,
