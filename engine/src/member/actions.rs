@@ -5,7 +5,9 @@ use keyway_core::{
     CommitPlan, DeadLetter, PartitionSlot, RouteId, Sending, Staged, Timestamp, Transaction,
     WorkerIndex,
 };
+use keyway_rider::descriptor::StateDescriptor;
 
+use super::causal::Causal;
 use super::context::warn_on_error;
 use super::{Member, health, records};
 use crate::api::errors::stop::StopReason;
@@ -232,16 +234,25 @@ impl<C: Cluster> Member<C> {
 
     fn on_commit_sent(&mut self, now: Timestamp) {
         self.membership.on_commit_sent(now);
-        self.partitions.on_commit_sent(now);
+        if let Some(causal) = &mut self.causal {
+            causal.on_commit_sent(now);
+        }
     }
 
     /// Splits a plan into its commit, and what the offset metadata needs beside that.
     fn with_encoding(&mut self, plan: Plan) -> (CommitPlan, MapEncoding) {
+        let gated = self.causal.as_mut().map(Causal::plan_topic_lists);
+        let descriptors = plan.commit.partitions.iter().map(|part| {
+            let gated = gated.as_ref().and_then(|gated| gated(part.slot));
+            let fold = self.partitions.fold(part.slot);
+            (part.slot, StateDescriptor { gated, fold })
+        });
+        let descriptors = descriptors.filter(|(_, it)| *it != StateDescriptor::default());
         let encoding = MapEncoding {
             with_key_offsets: plan.with_key_offsets,
             beside_shards: plan.beside_gate,
             ledgers: plan.ledgers,
-            descriptors: self.partitions.descriptors(&plan.commit),
+            descriptors: descriptors.collect(),
             timestamps: self.records.timestamps_at(&plan.commit),
             ..plan.format.into()
         };
@@ -257,8 +268,7 @@ impl<C: Cluster> Member<C> {
     ) {
         self.core
             .transaction_ended(&mut TransactionEnd::aborted(plan, staged), now);
-        self.partitions
-            .request_deferred_restores(&self.core, &mut self.cluster);
+        self.request_deferred_restores();
     }
 
     /// Reclaims the records that are queued behind slow attempts.

@@ -25,6 +25,7 @@
 //! a shutdown, because both can affect every component.
 
 mod actions;
+mod causal;
 mod context;
 mod core_config;
 mod gate;
@@ -50,6 +51,7 @@ use crossbeam_channel::Sender;
 use keyway_core::{CommitReason, RouteId, Timestamp};
 use keyway_offsets::Offset;
 
+use self::causal::Causal;
 use self::context::Context;
 use self::gate::EngineCore;
 use self::health::{HealthMonitor, MemberView};
@@ -83,6 +85,8 @@ pub(crate) struct Member<C> {
     topics: Topics,
     membership: Membership,
     partitions: Partitions,
+    /// `None` without causal delivery.
+    causal: Option<Causal>,
     writes: Writes,
     health: HealthMonitor,
     shutdown: Shutdown,
@@ -112,10 +116,7 @@ impl<C: Cluster> Member<C> {
         }
         self.release_early_records(now);
         self.execute_actions(now);
-        let is_leaving = self.shutdown.is_in_progress() || self.is_rebalancing();
-        self.partitions
-            .poll_causal(&mut self.core, &mut self.cluster, &self.cx, is_leaving, now);
-        self.stop_if_gate_failed(now);
+        self.poll_causal(now);
         self.send_standalone_outputs();
         self.topics.request_initial_metadata(&mut self.cluster);
         self.poll_rebalance(now);
@@ -233,7 +234,9 @@ impl<C: Cluster> Member<C> {
             || self.is_rebalancing()
             || self.shutdown.has_record_limit()
             || self.ordered_stream.is_some();
-        let wake_at = self.partitions.causal_wake_at(&self.core, &self.cx);
+        let wake_at = self.causal.as_ref().map_or(Timestamp::NEVER, |causal| {
+            causal.wake_at(&self.core, self.cx.now())
+        });
         let (core, cluster) = (&mut self.core, &mut self.cluster);
         let mut batch = self.records.poll(
             core,
@@ -281,6 +284,20 @@ impl<C: Cluster> Member<C> {
             is_stopping,
             now,
         );
+    }
+
+    fn poll_causal(&mut self, now: Timestamp) {
+        let is_leaving = self.shutdown.is_in_progress() || self.is_rebalancing();
+        if let Some(causal) = &mut self.causal {
+            causal.poll(
+                &mut self.core,
+                &mut self.cluster,
+                &self.cx.slots,
+                is_leaving,
+                now,
+            );
+        }
+        self.stop_if_gate_failed(now);
     }
 
     /// Stops the member when the application drops a record stream, asks it to flush, and closes the streams when the member stops.
@@ -429,7 +446,8 @@ impl<C: Cluster> Member<C> {
         self.collect_counters(now);
         self.writes.prune_output_errors(&self.core, &self.cx, now);
         self.records.report_order_problems(&mut self.cx, now);
-        let causal = self.partitions.causal_status(&self.core, &self.cx, now);
+        let causal = self.causal.as_mut().zip(self.core.gate().as_causal());
+        let causal = causal.map(|(causal, gate)| causal.status(gate, &self.cx.slots, now));
         let stream = self.ordered_stream.as_mut();
         let overdue_acks = stream.map_or_else(Vec::new, |stream| stream.troubles(&self.cx, now));
         let view = MemberView {
@@ -438,6 +456,7 @@ impl<C: Cluster> Member<C> {
             topics: &self.topics,
             membership: &self.membership,
             partitions: &self.partitions,
+            causal: self.causal.as_ref(),
             records: &self.records,
             writes: &self.writes,
             overdue_acks: &overdue_acks,

@@ -176,8 +176,10 @@ impl<C: Cluster> Member<C> {
                     warn_on_error(self.cluster.assign(&[]));
                     self.membership.complete_assignment(now);
                 } else {
-                    self.partitions
-                        .begin_assign(&self.core, &mut self.cluster, slotted, now);
+                    let job = self
+                        .partitions
+                        .begin_assign(&mut self.cluster, slotted, now);
+                    self.read_group_for(job);
                 }
             }
             Err(reason) => {
@@ -217,12 +219,31 @@ impl<C: Cluster> Member<C> {
         is_clean
     }
 
+    /// Requests the start offsets of paused partitions. Call it whenever a commit has ended.
+    pub(super) fn request_deferred_restores(&mut self) {
+        while let Some(job) = self
+            .partitions
+            .request_deferred_restore(&self.core, &mut self.cluster)
+        {
+            self.read_group_for(job);
+        }
+    }
+
+    fn read_group_for(&mut self, job: u64) {
+        if let Some(causal) = &mut self.causal {
+            causal.read_group_for(job, &self.core, &mut self.cluster);
+        }
+    }
+
     /// Handles start offsets from the restorer. A response may cover only some of the requested partitions.
     pub(super) fn on_start_offsets(&mut self, response: RestoreResponse, now: Timestamp) {
-        let Some(response) = self
-            .partitions
-            .admit_start_offsets(&self.core, &self.cx, response, now)
-        else {
+        self.partitions.record_restore_error(&response);
+        let admitted = match &mut self.causal {
+            _ if response.restored.is_empty() => None,
+            Some(causal) => causal.block_until_group_read(&self.cx.slots, response, now),
+            None => Some(response),
+        };
+        let Some(response) = admitted else {
             return;
         };
         let mut resolved = Vec::with_capacity(response.restored.len());
@@ -275,14 +296,22 @@ impl<C: Cluster> Member<C> {
     ) -> Vec<Start> {
         let checked = self.check_commits(ready);
         let states = ready.iter().map(|&(slot, _, found)| {
+            let restored = match &self.causal {
+                Some(causal) => {
+                    causal.adjust_start(&self.core, self.cx.slots.partition(slot), found)?
+                }
+                None => found.restored.clone(),
+            };
             self.partitions
-                .continue_state(&self.core, &mut self.cx, slot, found)
+                .continue_state(&mut self.cx, slot, found, restored)
         });
         match checked.and_then(|()| states.collect::<Result<Vec<_>, _>>()) {
             Ok(states) => {
                 for (&(slot, _, found), state) in ready.iter().zip(states) {
                     self.topics
                         .begin_assignment(self.cx.slots.partition(slot), found, now);
+                    let log_end = found.log_end.unwrap_or(state.restored.start);
+                    let stored = state.stored.gated.clone();
                     let result = self.partitions.begin_assignment(
                         &mut self.core,
                         &self.cluster,
@@ -292,9 +321,20 @@ impl<C: Cluster> Member<C> {
                         now,
                     );
                     self.membership.begin_assignment(&mut self.core, slot);
+                    if let Some(causal) = &mut self.causal {
+                        causal.begin_assignment(
+                            &mut self.core,
+                            slot,
+                            log_end,
+                            stored.as_ref(),
+                            now,
+                        );
+                    }
                     self.stop_on_error(result, now);
                 }
-                self.partitions.place_topic_lists(&mut self.core, &self.cx);
+                if let Some(causal) = &mut self.causal {
+                    causal.place_topic_lists(&mut self.core, &self.cx);
+                }
             }
             Err(reason) => self.stop_with(reason, now),
         }
@@ -374,8 +414,10 @@ impl<C: Cluster> Member<C> {
         if let Some(reason) = &found.forbidden_reset {
             return Err(reason.clone());
         }
-        self.partitions
-            .report_deleted(&self.core, &mut self.cx, slot, found)?;
+        if let Some(causal) = &self.causal {
+            causal.check_deleted(&self.core, self.cx.slots.partition(slot), &found.restored)?;
+        }
+        self.partitions.report_deleted(&mut self.cx, slot, found)?;
         self.records
             .deferred()
             .check_restored(&self.cx, slot, found.with_key_offsets.as_ref())
@@ -386,9 +428,16 @@ impl<C: Cluster> Member<C> {
         for (slot, partition) in partitions {
             self.topics.end_assignment(partition, self.core.base(*slot));
         }
-        let ended = self
-            .partitions
-            .end_assignments(&mut self.core, &mut self.cx, partitions);
+        let ended = self.partitions.end_assignments(
+            &mut self.core,
+            &mut self.cx,
+            partitions,
+            |core, cx| {
+                if let Some(causal) = &mut self.causal {
+                    causal.end_assignments(core, cx, partitions);
+                }
+            },
+        );
         for (_, partition) in partitions {
             self.health.on_partition_unassigned(partition);
         }
@@ -422,6 +471,7 @@ impl<C: Cluster> Member<C> {
         let is_clean = self.end_assignments(restart.partitions());
         self.partitions
             .begin_restart(&self.core, &mut self.cluster, restart);
+        self.request_deferred_restores();
         if !is_clean {
             self.restart_remaining(now);
         }
@@ -445,10 +495,12 @@ impl<C: Cluster> Member<C> {
     /// completed but uncommitted records. Outputs caused by those records may already have been sent, or be in the
     /// remaining partitions.
     fn restart_remaining(&mut self, now: Timestamp) {
-        if self.shutdown.is_in_progress() {
+        let (Some(causal), false) = (&mut self.causal, self.shutdown.is_in_progress()) else {
             return;
-        }
-        if let Some(remaining) = self.partitions.begin_causal_restart(&self.core, &self.cx) {
+        };
+        let remaining = without_slots(&self.cx.slots.assigned_partitions());
+        if !remaining.is_empty() {
+            causal.record_restart(&remaining);
             self.restart_partitions(&remaining, false, now);
         }
     }

@@ -4,7 +4,7 @@ use keyway_core::internal::DeletedRecords;
 use keyway_core::{CommitAnswer, CommitFinished, PartitionSlot, Timestamp};
 
 use super::Member;
-use super::partitions::CausalUpdate;
+use super::causal::CausalUpdate;
 use crate::api::errors::stop::StopReason;
 use crate::cluster::jobs::causal::CausalResponse;
 use crate::cluster::jobs::commits::Transacted;
@@ -33,8 +33,7 @@ impl<C: Cluster> Member<C> {
                 self.yield_to_foreign_commits(&job, now);
                 self.membership
                     .on_keep_alive_response(&mut self.core, &self.cx, &job, now);
-                self.partitions
-                    .request_deferred_restores(&self.core, &mut self.cluster);
+                self.request_deferred_restores();
             }
             Response::MetadataNotStored(partition) => {
                 self.cx.owned.distrust_metadata();
@@ -131,8 +130,10 @@ impl<C: Cluster> Member<C> {
 
     /// Call it before the core has the response, and with it plans the next commit.
     fn notify_stored(&mut self, finished: &CommitFinished, ends: &OutputEnds, now: Timestamp) {
-        self.partitions
-            .check_topic_lists(&mut self.core, &self.cx, finished);
+        if let Some(causal) = &mut self.causal {
+            causal.check_topic_lists(&mut self.core, &self.cx, finished);
+        }
+
         self.partitions
             .report_omissions(&mut self.core, &mut self.cx, now);
         let hook_error = self.writes.notify_stored(&self.cx, finished, ends).err();
@@ -144,7 +145,10 @@ impl<C: Cluster> Member<C> {
     fn on_commit_response(&mut self, finished: &CommitFinished, now: Timestamp) {
         self.writes.end_commit_span(&self.cx, finished, &[]);
         self.health.on_commit_finished(finished);
-        self.partitions.on_commit_response(&self.cx, finished, now);
+        if let Some(causal) = &mut self.causal {
+            causal.on_commit_response(&self.cx, finished, now);
+        }
+
         self.notify_stored(finished, &OutputEnds::new(), now);
         self.partitions
             .end_supplied_riders(&mut self.core, &self.cx, finished, false, now);
@@ -156,8 +160,7 @@ impl<C: Cluster> Member<C> {
         let format = self.core.map_format();
         self.core.commit_finished(finished, now);
         log_format_change(format, self.core.map_format());
-        self.partitions
-            .request_deferred_restores(&self.core, &mut self.cluster);
+        self.request_deferred_restores();
     }
 
     fn on_transaction_response(&mut self, mut response: Transacted, now: Timestamp) {
@@ -183,8 +186,7 @@ impl<C: Cluster> Member<C> {
         let format = self.core.map_format();
         self.core.transaction_ended(&mut response.end, now);
         log_format_change(format, self.core.map_format());
-        self.partitions
-            .request_deferred_restores(&self.core, &mut self.cluster);
+        self.request_deferred_restores();
         // The next transaction runs while the records of this one are freed.
         self.execute_actions(now);
         super::writes::drop_staged(response.end.staged);
@@ -225,8 +227,10 @@ impl<C: Cluster> Member<C> {
         if has_new_count {
             self.membership.on_count_changed(now);
         }
-        self.partitions
-            .detect_deleted_topics(&mut self.core, response, now);
+        if let Some(causal) = &mut self.causal {
+            causal.detect_deleted_topics(&mut self.core, response, now);
+        }
+
         self.restart_partitions(&recreated, true, now);
         self.topics.report_known_ids(&mut self.core, &self.cx);
     }
@@ -245,6 +249,9 @@ impl<C: Cluster> Member<C> {
     }
 
     fn on_causal_response(&mut self, response: CausalResponse, now: Timestamp) {
+        let Some(causal) = &mut self.causal else {
+            return;
+        };
         if let CausalResponse::Group {
             group_snapshot: Ok(group),
             ..
@@ -257,10 +264,7 @@ impl<C: Cluster> Member<C> {
                 }
             }
         }
-        match self
-            .partitions
-            .on_causal_response(&mut self.core, &self.cx, response, now)
-        {
+        match causal.on_response(&mut self.core, &self.cx, response, now) {
             CausalUpdate::TopicMissing => return,
             CausalUpdate::GroupRead { unblocked } => {
                 self.stop_if_gate_failed(now);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use keyway_core::{Core, Leases};
 
+use super::causal::Causal;
 use super::context::Context;
 use super::core_config::{core_config, new_gate};
 use super::health::HealthMonitor;
@@ -74,6 +75,7 @@ impl<C: Cluster> Member<C> {
             topics: Topics::new(settings, refresh_schedule),
             membership: Membership::new::<C>(settings),
             partitions,
+            causal: Causal::of(settings),
             writes: Writes::new(settings),
             health,
             shutdown: Shutdown::new(settings),

@@ -22,7 +22,11 @@ impl<C: Cluster> Member<C> {
             .shutdown
             .deadlines()
             .chain(self.membership.deadlines())
-            .chain(self.partitions.deadlines(&self.core, now))
+            .chain(
+                self.causal
+                    .iter()
+                    .flat_map(|causal| causal.deadlines(&self.core, now)),
+            )
             .chain(self.records.deferred().rate_limited_until(now));
         // Ignore deadlines in the past: their owners are waiting for an event, not for time.
         let next = deadlines.filter(|at| *at > now).min();

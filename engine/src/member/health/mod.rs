@@ -54,6 +54,7 @@ use self::snapshot::SnapshotBuilder;
 use self::troubles::{MAX_TROUBLES, TroubleFinder};
 use self::unhandled_share::UnhandledShares;
 use self::waits::WaitWatch;
+use super::causal::Causal;
 use super::context::Context;
 use super::gate::EngineCore;
 use super::membership::Membership;
@@ -117,6 +118,7 @@ pub(crate) struct MemberView<'a, C> {
     pub(crate) topics: &'a Topics,
     pub(crate) membership: &'a Membership,
     pub(crate) partitions: &'a Partitions,
+    pub(crate) causal: Option<&'a Causal>,
     pub(crate) records: &'a Records,
     pub(crate) writes: &'a Writes,
     pub(crate) overdue_acks: &'a [Trouble],
@@ -385,7 +387,7 @@ impl HealthMonitor {
         of_topics.extend_from_slice(view.overdue_acks);
         of_topics.extend(self.fetch_states.troubles(&status, now));
         of_topics.extend(view.membership.unowned_troubles(now));
-        of_topics.extend(view.partitions.causal_trouble(now));
+        of_topics.extend(view.causal.and_then(|causal| causal.trouble(now)));
         of_topics.extend(self.unhandled_shares.troubles(&cx.slots, view.writes, now));
         of_topics.extend(self.outages.troubles(&status, &lanes, now));
         of_topics.extend(self.retention.check(&mut status, &lanes, cx, now));

@@ -97,7 +97,7 @@ impl<C> SnapshotBuilder<'_, C> {
         Some(NotReady::Restoring {
             partitions: view.partitions.restoring(),
             lasting,
-            error: error.or(view.partitions.causal_error()).cloned(),
+            error: error.or_else(|| view.causal?.last_error()).cloned(),
         })
     }
 

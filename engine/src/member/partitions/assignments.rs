@@ -80,8 +80,7 @@ impl Partitions {
         };
         let epoch = core.assigned_with(slot, start, now);
         self.register_epoch(core, cx, (slot, epoch), found, now);
-        self.causal
-            .on_assigned(slot, found.log_end.unwrap_or(restored.start), now);
+
         let partition = cx.slots.partition(slot);
 
         if has_foreign_metadata {
@@ -207,6 +206,7 @@ impl Partitions {
         core: &mut EngineCore,
         cx: &mut Context,
         partitions: &[SlottedPartition],
+        on_ended: impl FnOnce(&mut EngineCore, &Context),
     ) -> EndedAssignments {
         let is_clean = partitions.iter().all(|(slot, _)| core.is_clean(*slot));
         let mut all_committed = true;
@@ -214,7 +214,7 @@ impl Partitions {
         for (slot, partition) in partitions {
             ended.extend(cx.slots.epoch(*slot).map(|_| partition));
             self.folds.remove(slot);
-            self.topic_lists.remove_holder(*slot);
+
             self.preparations.remove(*slot);
 
             // Check this before `core.revoked`, which drops the partition's commit state.
@@ -226,8 +226,7 @@ impl Partitions {
             core.revoked(*slot);
         }
         cx.shared.notify_cancelled();
-        self.causal.on_assignments_ended(cx.now());
-        self.place_topic_lists(core, cx);
+        on_ended(core, cx);
         for partition in ended {
             cx.notify(|observer| observer.left(partition));
         }

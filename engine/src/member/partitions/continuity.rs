@@ -15,17 +15,16 @@ use crate::base::runbook;
 use crate::cluster::jobs::restore::ResolvedStart;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
-use crate::member::gate::EngineCore;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
 /// The state with which an assignment begins.
 pub(crate) struct Continued {
     /// The commit and the start offset, which causal delivery may have raised.
-    pub(super) restored: Restored,
+    pub(crate) restored: Restored,
     pub(super) assigned: Assigned,
     pub(super) state: Option<StateCell>,
     /// The descriptor in the commit.
-    pub(super) stored: StateDescriptor,
+    pub(crate) stored: StateDescriptor,
     pub(super) fold: Fold,
 }
 
@@ -43,16 +42,14 @@ impl Partitions {
     /// If a part of it is missing.
     pub(crate) fn continue_state(
         &self,
-        core: &EngineCore,
+
         cx: &mut Context,
         slot: PartitionSlot,
         found: &ResolvedStart,
+        restored: Restored,
     ) -> Result<Continued, StopReason> {
         let partition = cx.slots.partition(slot);
-        let restored = match core.gate().as_causal() {
-            Some(gate) => self.causal.adjust_start(gate, partition, found)?,
-            None => found.restored.clone(),
-        };
+
         let sections = sections_of(&restored.rider);
         let stored = sections.descriptor.as_deref().map(StateDescriptor::decode);
         if stored == Some(None) {

@@ -1,10 +1,8 @@
 //! The state descriptor that each assigned partition commits.
 
-use std::collections::BTreeMap;
-
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionSlot};
+use keyway_core::{CommitAnswer, CommitFinished, PartitionSlot};
 use keyway_offsets::Offset;
-use keyway_rider::descriptor::{FoldState, GatedTopics, StateDescriptor};
+use keyway_rider::descriptor::{FoldState, StateDescriptor};
 
 use super::Partitions;
 use super::continuity::Fold;
@@ -14,45 +12,9 @@ use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 
 impl Partitions {
-    /// Returns the descriptors of a plan's partitions, except the empty ones.
-    pub(crate) fn descriptors(
-        &mut self,
-        plan: &CommitPlan,
-    ) -> BTreeMap<PartitionSlot, StateDescriptor> {
-        self.topic_lists.on_planned();
-        let full = self.causal.gated();
-        let short = full.map(GatedTopics::to_short);
-        let all = plan.partitions.iter().map(|part| {
-            let gated = if self.topic_lists.has_list(part.slot) {
-                full.cloned()
-            } else {
-                short.clone()
-            };
-            let fold = self.folds.get(&part.slot).copied();
-            (part.slot, StateDescriptor { gated, fold })
-        });
-        all.filter(|(_, it)| *it != StateDescriptor::default())
-            .collect()
-    }
-
-    /// Decides which commits list the group's topics. Call it after the assignment has changed.
-    pub(crate) fn place_topic_lists(&mut self, core: &mut EngineCore, cx: &Context) {
-        if let Some(gated) = self.causal.gated() {
-            self.topic_lists
-                .choose_holders(core, &cx.slots, &cx.owned, gated);
-        }
-    }
-
-    /// Moves a topic list for which a commit had no space.
-    pub(crate) fn check_topic_lists(
-        &mut self,
-        core: &mut EngineCore,
-        cx: &Context,
-        finished: &CommitFinished,
-    ) {
-        if self.topic_lists.on_commit(finished, &cx.owned) {
-            self.place_topic_lists(core, cx);
-        }
+    /// Returns what the partition's commits say of its fold.
+    pub(crate) fn fold(&self, slot: PartitionSlot) -> Option<FoldState> {
+        self.folds.get(&slot).copied()
     }
 
     /// Takes over the descriptor in a partition's commit. Returns the check that its preparation has to make.
@@ -63,13 +25,6 @@ impl Partitions {
         stored: &StateDescriptor,
         fold: Fold,
     ) -> Option<FoldCheck> {
-        if self
-            .causal
-            .gated()
-            .is_some_and(|own| stored.gated.as_ref() != Some(own))
-        {
-            core.rewrite_rider(slot);
-        }
         self.folds.remove(&slot);
         self.folds.extend(stored.fold.map(|fold| (slot, fold)));
         match fold {

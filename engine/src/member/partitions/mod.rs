@@ -9,7 +9,6 @@
 //! delivery.
 
 mod assignments;
-mod causal;
 mod continuity;
 mod descriptors;
 mod merges;
@@ -18,55 +17,41 @@ mod pauses;
 mod preparations;
 mod restores;
 mod retention;
-mod topic_lists;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{CommitFinished, PartitionSlot, Timestamp};
+use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Progress;
 use keyway_rider::descriptor::FoldState;
 
 pub(super) use self::assignments::start_position;
-use self::causal::CausalRequests;
-pub(super) use self::causal::CausalUpdate;
 pub(crate) use self::pauses::PauseTarget;
 use self::pauses::Pauses;
 use self::preparations::Preparations;
 pub(super) use self::restores::Restore;
 use self::restores::Restores;
 use self::retention::OutOfRangeMaps;
-use self::topic_lists::TopicLists;
 use super::context::Context;
 use super::gate::EngineCore;
-use super::slots::without_slots;
-use crate::api::causal_status::CausalStatus;
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::{FoldSettings, Prepared, Preparing};
 use crate::api::rider::RiderSettings;
-use crate::api::subscription::Subscription;
 use crate::base::replies::Replies;
-use crate::cluster::Cluster;
 use crate::cluster::jobs::barrier::Barrier;
-use crate::cluster::jobs::causal::CausalResponse;
-use crate::cluster::jobs::topics::TopicIdsFetched;
 use crate::cluster::metadata::encoder::Omission;
 use crate::config::resolved::{OffsetResets, Settings};
 use crate::config::sequencing::Sequencing;
 use crate::kafka::{ClientError, TopicPartition};
 use crate::status::health::NotReady;
-use crate::status::snapshot::Trouble;
 
 /// The member's subscription, group membership and assignments.
 pub(crate) struct Partitions {
-    subscription: Arc<Subscription>,
-
     restores: Restores,
 
     out_of_range: OutOfRangeMaps,
     resets: OffsetResets,
-    causal: CausalRequests,
+
     pauses: Pauses,
     preparations: Preparations,
 
@@ -74,7 +59,7 @@ pub(crate) struct Partitions {
     fold_settings: FoldSettings,
     /// What the commits of assigned partitions say of their folds.
     folds: BTreeMap<PartitionSlot, FoldState>,
-    topic_lists: TopicLists,
+
     omissions_warned_at: BTreeMap<Omission, Timestamp>,
     sequencing: Sequencing,
     /// The barriers of merged topics, except those in flight.
@@ -88,13 +73,11 @@ impl Partitions {
     ///  `prepared` receives the results of the `prepare` hook.
     pub(crate) fn new(settings: &Settings, prepared: Replies<Prepared>) -> Self {
         Self {
-            subscription: Arc::clone(&settings.subscription),
-
             restores: Restores::default(),
 
             out_of_range: OutOfRangeMaps::default(),
             resets: settings.resets,
-            causal: CausalRequests::new(settings),
+
             pauses: Pauses::default(),
             preparations: Preparations::new(settings.hooks.clone(), prepared),
 
@@ -102,20 +85,11 @@ impl Partitions {
             fold_settings: settings.hooks.folds.clone(),
             folds: BTreeMap::new(),
             omissions_warned_at: BTreeMap::new(),
-            topic_lists: TopicLists::default(),
+
             barriers: merges::barriers(settings.sequencing.as_ref()),
             sequencing: settings.sequencing.clone().unwrap_or_default(),
             has_fences: settings.client.client.get("group.instance.id").is_none(),
         }
-    }
-
-    /// Returns the times at which a revoke stops waiting, or a rejoin or a request of causal delivery is due.
-    pub(crate) fn deadlines(
-        &self,
-        core: &EngineCore,
-        now: Timestamp,
-    ) -> impl Iterator<Item = Timestamp> {
-        self.causal.deadlines(core, now)
     }
 }
 
@@ -201,94 +175,6 @@ impl Partitions {
     }
 }
 
-// Causal delivery.
-impl Partitions {
-    /// Sends the requests of causal delivery that are due, and plans an early commit.
-    pub(crate) fn poll_causal(
-        &mut self,
-        core: &mut EngineCore,
-        cluster: &mut impl Cluster,
-        cx: &Context,
-        is_leaving: bool,
-        now: Timestamp,
-    ) {
-        if core.gate().as_causal().is_none() {
-            return;
-        }
-        self.causal
-            .poll(core, cluster, &cx.slots, self.subscription.names(), now);
-
-        self.causal.commit_early(core, is_leaving, now);
-    }
-
-    /// Counts a commit's bytes towards the rate limit of early commits.
-    pub(crate) fn on_commit_response(
-        &mut self,
-        cx: &Context,
-        finished: &CommitFinished,
-        now: Timestamp,
-    ) {
-        let parts = finished.partitions.iter();
-        let bytes = parts.map(|part| cx.owned.metadata_bytes(part.slot));
-        self.causal.on_commit_response(bytes, now);
-    }
-
-    /// Returns when other members' commits may have to be polled, or an early commit is due.
-    pub(crate) fn causal_wake_at(&self, core: &EngineCore, cx: &Context) -> Timestamp {
-        match core.gate().as_causal() {
-            Some(_) => self.causal.wake_at(core, cx.now()),
-            None => Timestamp::NEVER,
-        }
-    }
-
-    pub(crate) fn causal_trouble(&self, now: Timestamp) -> Option<Trouble> {
-        self.causal.trouble(now)
-    }
-
-    pub(crate) fn on_causal_response(
-        &mut self,
-        core: &mut EngineCore,
-        cx: &Context,
-        response: CausalResponse,
-        now: Timestamp,
-    ) -> CausalUpdate {
-        let topics = self.subscription.names();
-        let update = self
-            .causal
-            .on_response(core, &cx.slots, topics, response, now);
-        if let CausalUpdate::GroupRead { .. } = update {
-            self.topic_lists.on_group_read();
-            self.place_topic_lists(core, cx);
-        }
-        update
-    }
-
-    /// Returns the partitions to restart because another partition's assignment ended without its final commit, and
-    /// logs and counts the restart. Returns `None` without causal delivery, or if no partition is assigned.
-    pub(crate) fn begin_causal_restart(
-        &mut self,
-        core: &EngineCore,
-        cx: &Context,
-    ) -> Option<Vec<TopicPartition>> {
-        core.gate().as_causal()?;
-        let remaining = without_slots(&cx.slots.assigned_partitions());
-        if remaining.is_empty() {
-            return None;
-        }
-        self.causal.record_restart(&remaining);
-        Some(remaining)
-    }
-
-    pub(crate) fn causal_status(
-        &mut self,
-        core: &EngineCore,
-        cx: &Context,
-        now: Timestamp,
-    ) -> Option<CausalStatus> {
-        Some(self.causal.status(core.gate().as_causal()?, &cx.slots, now))
-    }
-}
-
 // Readiness.
 impl Partitions {
     /// Returns the longest time that an assigned partition has waited for its start offset.
@@ -298,23 +184,6 @@ impl Partitions {
 
     pub(crate) fn restore_error(&self) -> Option<&ClientError> {
         self.restores.last_error()
-    }
-
-    pub(crate) fn on_commit_sent(&mut self, now: Timestamp) {
-        self.causal.on_commit_sent(now);
-    }
-
-    pub(crate) fn causal_error(&self) -> Option<&ClientError> {
-        self.causal.last_error()
-    }
-
-    pub(crate) fn detect_deleted_topics(
-        &mut self,
-        core: &mut EngineCore,
-        response: &TopicIdsFetched,
-        now: Timestamp,
-    ) {
-        self.causal.detect_deleted_topics(core, response, now);
     }
 
     /// Returns the reason for not being ready while the application prepares partitions.

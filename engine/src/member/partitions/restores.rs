@@ -19,7 +19,6 @@ use keyway_core::{PartitionSlot, PlanId, Timestamp};
 use super::Partitions;
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::jobs::causal::CommitOrder;
 use crate::cluster::jobs::restore;
 use crate::cluster::jobs::restore::{ResolvedStart, RestoreJob, RestoreResponse};
 use crate::kafka::{ClientError, Start, TopicPartition};
@@ -91,6 +90,19 @@ impl Restore {
         ready
     }
 
+    /// Sends the request with the next id, and returns that.
+    fn send(&mut self, cluster: &mut impl Cluster, last_id: &mut u64) -> u64 {
+        *last_id += 1;
+        self.request = Request::Sent(*last_id);
+        cluster.restore(RestoreJob::ResolveStarts(restore::Assigned {
+            id: *last_id,
+            partitions: self.partitions.clone(),
+            truncations: self.truncations.clone(),
+            cancelled: Arc::clone(&self.cancelled),
+        }));
+        *last_id
+    }
+
     fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
     }
@@ -110,13 +122,6 @@ impl Restores {
     pub(super) fn last_error(&self) -> Option<&ClientError> {
         self.all_restores()
             .find_map(|restore| restore.last_error.as_ref())
-    }
-
-    fn set_last_error(&mut self, job: u64, error: Option<ClientError>) {
-        let mut restores = self.pending_assign.iter_mut().chain(&mut self.deferred);
-        if let Some(restore) = restores.find(|restore| restore.request == Request::Sent(job)) {
-            restore.last_error = error;
-        }
     }
 
     /// Removes a partition from the deferred restores, and cancels a restore that becomes empty.
@@ -175,81 +180,47 @@ impl Partitions {
             .collect()
     }
 
-    /// Requests the start offsets of newly assigned partitions.
+    /// Requests the start offsets of newly assigned partitions. Returns the request's id.
     pub(crate) fn begin_assign(
         &mut self,
-        core: &EngineCore,
         cluster: &mut impl Cluster,
         partitions: Vec<SlottedPartition>,
         now: Timestamp,
-    ) {
+    ) -> u64 {
         // There is no need to wait for an in-flight commit from the previous group membership. Either the coordinator
         // rejects that commit, or librdkafka has not sent it yet, in which case the restorer waits for it.
-        let mut restore = Restore::new(partitions, now);
-        self.request_start_offsets(core, cluster, &mut restore);
-        self.restores.pending_assign = Some(restore);
+        let restore = self
+            .restores
+            .pending_assign
+            .insert(Restore::new(partitions, now));
+        restore.send(cluster, &mut self.restores.last_job_id)
     }
 
-    fn request_start_offsets(
+    /// Sends the next due request for the start offsets of paused partitions, and returns its id. Each request waits for the
+    /// commit that was in flight when the partitions' previous assignment ended.
+    pub(crate) fn request_deferred_restore(
         &mut self,
         core: &EngineCore,
         cluster: &mut impl Cluster,
-        restore: &mut Restore,
-    ) {
-        self.restores.last_job_id += 1;
-        let id = self.restores.last_job_id;
-        restore.request = Request::Sent(id);
-        cluster.restore(RestoreJob::ResolveStarts(restore::Assigned {
-            id,
-            partitions: restore.partitions.clone(),
-            truncations: restore.truncations.clone(),
-            cancelled: Arc::clone(&restore.cancelled),
-        }));
-        if let Some(gate) = core.gate().as_causal() {
-            self.causal
-                .read_group_for(id, gate, cluster, self.subscription.names());
-        }
-    }
-
-    /// Requests the start offsets of paused partitions. Each request waits for the commit that was in flight when the
-    /// partitions' previous assignment ended.
-    pub(crate) fn request_deferred_restores(
-        &mut self,
-        core: &EngineCore,
-        cluster: &mut impl Cluster,
-    ) {
+    ) -> Option<u64> {
         let in_flight = core.commit_in_flight();
         let is_due = |restore: &&mut Restore| matches!(restore.request, Request::After(commit) if commit.is_none() || commit != in_flight);
-        let mut deferred = std::mem::take(&mut self.restores.deferred);
-        for restore in deferred.iter_mut().filter(is_due) {
-            self.request_start_offsets(core, cluster, restore);
-        }
-        self.restores.deferred = deferred;
+        let restore = self.restores.deferred.iter_mut().find(is_due)?;
+        Some(restore.send(cluster, &mut self.restores.last_job_id))
     }
 
-    /// Records the error in a response of the restorer. Returns the response if it has start offsets that can be used now.
-    pub(crate) fn admit_start_offsets(
-        &mut self,
-        core: &EngineCore,
-        cx: &Context,
-        response: RestoreResponse,
-        now: Timestamp,
-    ) -> Option<RestoreResponse> {
-        self.restores
-            .set_last_error(response.id, response.failure.clone());
-        if response.restored.is_empty() {
-            return None;
+    /// Records whether the latest attempt of a request has failed.
+    pub(crate) fn record_restore_error(&mut self, response: &RestoreResponse) {
+        let mut restores = self
+            .restores
+            .pending_assign
+            .iter_mut()
+            .chain(&mut self.restores.deferred);
+        if let Some(restore) =
+            restores.find(|restore| restore.request == Request::Sent(response.id))
+        {
+            restore.last_error.clone_from(&response.failure);
         }
-        if core.gate().as_causal().is_none() {
-            return Some(response);
-        }
-        let commits = response.restored.iter().filter_map(|(slot, found)| {
-            let restored = &found.as_ref().ok()?.restored;
-            let order = CommitOrder::of(restored.committed?, &restored.rider);
-            Some((cx.slots.partition(*slot).clone(), order))
-        });
-        let commits = commits.collect();
-        self.causal.block_until_group_read(response, commits, now)
     }
 
     /// Takes the partitions of the unacknowledged assign event, if `job` is the id of their start offset request.
@@ -356,7 +327,7 @@ impl Partitions {
         });
     }
 
-    /// Pauses partitions whose assignments have ended for a restart, and requests their start offsets.
+    /// Pauses partitions whose assignments have ended for a restart, until their start offsets are known.
     pub(crate) fn begin_restart(
         &mut self,
         core: &EngineCore,
@@ -368,6 +339,5 @@ impl Partitions {
         // from the previous commit, and their next commit would move the offset backwards.
         restore.request = Request::After(core.commit_in_flight());
         self.restores.deferred.push(restore);
-        self.request_deferred_restores(core, cluster);
     }
 }

@@ -16,7 +16,6 @@ use crate::base::runbook;
 use crate::cluster::jobs::restore::ResolvedStart;
 use crate::config::resolved::OffsetResets;
 use crate::member::context::Context;
-use crate::member::gate::EngineCore;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
 /// The hole maps of partitions whose fetch offset is out of range, kept until the partitions restart. These maps are
@@ -87,19 +86,16 @@ impl Partitions {
     /// Reports the incomplete records below the offset at which an assignment starts.
     ///
     /// # Errors
-    /// If there are any, with causal delivery or if `auto.offset.reset` is `error`.
+    /// If there are any, and `auto.offset.reset` is `error`.
     pub(crate) fn report_deleted(
         &mut self,
-        core: &EngineCore,
+
         cx: &mut Context,
         slot: PartitionSlot,
         found: &ResolvedStart,
     ) -> Result<(), StopReason> {
         let (newer, restored) = (self.out_of_range.remove(slot), &found.restored);
-        if let Some(gate) = core.gate().as_causal() {
-            self.causal
-                .check_deleted(gate, cx.slots.partition(slot), restored)?;
-        }
+
         // Without a commit, either the topic was recreated or the group has not chosen its start offset yet.
         let Some(committed) = restored.committed else {
             return Ok(());

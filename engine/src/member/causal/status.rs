@@ -5,7 +5,7 @@ use std::time::Duration;
 use keyway_causal::{Blocker, CausalGate};
 use keyway_core::Timestamp;
 
-use super::CausalRequests;
+use super::Causal;
 use crate::api::causal_status::{CausalStatus, Cause, HeldHead};
 use crate::base::runbook;
 use crate::kafka::TopicPartition;
@@ -14,7 +14,7 @@ use crate::member::slots::Slots;
 /// The min interval between warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
-impl CausalRequests {
+impl Causal {
     /// Returns the status of causal delivery.
     pub(crate) fn status(
         &mut self,

@@ -7,7 +7,9 @@
 use keyway_core::{CommitAnswer, CommitFinished, PartitionSlot};
 use keyway_rider::descriptor::GatedTopics;
 
+use super::Causal;
 use crate::cluster::owned::OwnedPartitions;
+use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
 
@@ -30,10 +32,6 @@ pub(super) struct TopicLists {
 impl TopicLists {
     pub(super) fn has_list(&self, slot: PartitionSlot) -> bool {
         !self.is_large || self.holders.contains(&slot)
-    }
-
-    pub(super) fn on_planned(&mut self) {
-        self.planned.clone_from(&self.holders);
     }
 
     pub(super) fn remove_holder(&mut self, slot: PartitionSlot) {
@@ -91,6 +89,44 @@ impl TopicLists {
             };
             self.holders.push(slot);
             core.rewrite_rider(slot);
+        }
+    }
+}
+
+impl Causal {
+    /// Returns what each partition's descriptor in the next commit says of the group's topics.
+    pub(crate) fn plan_topic_lists(&mut self) -> impl Fn(PartitionSlot) -> Option<GatedTopics> {
+        self.topic_lists
+            .planned
+            .clone_from(&self.topic_lists.holders);
+        let (lists, full) = (&self.topic_lists, self.gated.as_ref());
+        let short = full.map(GatedTopics::to_short);
+        move |slot| {
+            if lists.has_list(slot) {
+                full.cloned()
+            } else {
+                short.clone()
+            }
+        }
+    }
+
+    /// Decides which commits list the group's topics. Call it after the assignment has changed.
+    pub(crate) fn place_topic_lists(&mut self, core: &mut EngineCore, cx: &Context) {
+        if let Some(gated) = &self.gated {
+            self.topic_lists
+                .choose_holders(core, &cx.slots, &cx.owned, gated);
+        }
+    }
+
+    /// Moves a topic list for which a commit had no space.
+    pub(crate) fn check_topic_lists(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        finished: &CommitFinished,
+    ) {
+        if self.topic_lists.on_commit(finished, &cx.owned) {
+            self.place_topic_lists(core, cx);
         }
     }
 }

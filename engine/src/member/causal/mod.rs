@@ -15,30 +15,36 @@ mod blocked;
 mod peers;
 mod start;
 mod status;
+mod topic_lists;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_causal::{CausalGate, Channel, Reading, TopicId};
-use keyway_core::{PartitionSlot, Timestamp};
+use keyway_core::{CommitFinished, PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::descriptor::{GatedTopics, fingerprint};
 
 use self::acceleration::Acceleration;
 use self::backlog::Backlogs;
-use self::blocked::{BlockedRestores, RestoredCommits};
+use self::blocked::BlockedRestores;
 use self::peers::Peers;
+use self::topic_lists::TopicLists;
+use super::context::Context;
+use super::gate::EngineCore;
+use super::slots::{Slots, SlottedPartition};
+use crate::api::subscription::Subscription;
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::causal::delivered::DeliveredPast;
-use crate::cluster::jobs::causal::{CausalQuery, CausalResponse, GroupQuery, GroupSnapshot, Scope};
+use crate::cluster::jobs::causal::{
+    CausalQuery, CausalResponse, CommitOrder, GroupQuery, GroupSnapshot, Scope,
+};
 use crate::cluster::jobs::restore::RestoreResponse;
 use crate::cluster::jobs::topics::TopicIdsFetched;
 use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{ClientError, DeniedWhat, TopicPartition};
-use crate::member::gate::EngineCore;
-use crate::member::slots::Slots;
 use crate::status::snapshot::Trouble;
 
 /// The initial interval for polling other members' commits while records wait for them: half the default commit interval.
@@ -63,8 +69,8 @@ const UNKNOWN_TOPIC_THRESHOLD: u32 = 2;
 const RECHECK_DELAY: Duration = Duration::from_secs(60);
 
 /// The state of causal delivery's requests to the cluster.
-#[derive(Default)]
-pub(super) struct CausalRequests {
+pub(crate) struct Causal {
+    subscription: Arc<Subscription>,
     /// The id of the latest start offset request that needs the group's commits.
     group_needed_for: u64,
     /// When to request the group's commits again, after an unusable response or a change of topics.
@@ -103,6 +109,7 @@ pub(super) struct CausalRequests {
     /// True if a partition without a commit is read from its log start.
     starts_at_earliest: bool,
     peers: Peers,
+    topic_lists: TopicLists,
 }
 
 /// The effect of a response on the rest of the member.
@@ -115,57 +122,91 @@ pub(crate) enum CausalUpdate {
     Other,
 }
 
-impl CausalRequests {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let scope = settings.causal.as_ref().map(|it| Scope {
-            is_copartitioned: it.causal.is_copartitioned,
-            follows_lineage: it.causal.follows_lineage,
-        });
-        Self {
-            scope: scope.unwrap_or_default(),
-            starts_at_earliest: settings.start == StartAt::Earliest,
+impl Causal {
+    /// Returns `None` without causal delivery.
+    pub(super) fn of(settings: &Settings) -> Option<Self> {
+        let causal = &settings.causal.as_ref()?.causal;
+        Some(Self {
+            subscription: Arc::clone(&settings.subscription),
+            group_needed_for: 0,
+            retry_group_at: None,
+            blocked_restores: BlockedRestores::default(),
+            is_polling: false,
+            next_poll_at: Timestamp::default(),
+            poll_interval: Duration::ZERO,
+            has_advanced: false,
+            backlogs: Backlogs::default(),
             acceleration: Acceleration::new(settings),
-            ..Self::default()
-        }
-    }
-
-    pub(super) fn gated(&self) -> Option<&GatedTopics> {
-        self.gated.as_ref()
+            stalled_since: None,
+            regressed_since: None,
+            restart_count: 0,
+            unknown_topic_counts: HashMap::new(),
+            scanned_records: None,
+            held_since: HashMap::new(),
+            budget_warned_at: None,
+            last_error: None,
+            scope: Scope {
+                is_copartitioned: causal.is_copartitioned,
+                follows_lineage: causal.follows_lineage,
+            },
+            gated: None,
+            deleted_topics: Vec::new(),
+            delivered: DeliveredPast::default(),
+            starts_at_earliest: settings.start == StartAt::Earliest,
+            peers: Peers::default(),
+            topic_lists: TopicLists::default(),
+        })
     }
 
     pub(super) fn trouble(&self, now: Timestamp) -> Option<Trouble> {
         self.peers.trouble(now)
     }
 
-    pub(super) fn on_assigned(&mut self, slot: PartitionSlot, log_end: Offset, now: Timestamp) {
+    /// `stored` is what the partition's commit says of the group's topics.
+    pub(super) fn begin_assignment(
+        &mut self,
+        core: &mut EngineCore,
+        slot: PartitionSlot,
+        log_end: Offset,
+        stored: Option<&GatedTopics>,
+        now: Timestamp,
+    ) {
         self.backlogs.on_assigned(slot, log_end, now);
+        if self.gated.is_some() && self.gated.as_ref() != stored {
+            core.rewrite_rider(slot);
+        }
     }
 
     pub(super) fn on_commit_sent(&mut self, now: Timestamp) {
         self.acceleration.on_commit_sent(now);
     }
 
+    /// Counts a commit's bytes towards the rate limit of early commits.
     pub(super) fn on_commit_response(
         &mut self,
-        metadata_bytes: impl Iterator<Item = usize>,
+        cx: &Context,
+        finished: &CommitFinished,
         now: Timestamp,
     ) {
-        self.acceleration.on_commit_response(metadata_bytes, now);
+        let parts = finished.partitions.iter();
+        let bytes = parts.map(|part| cx.owned.metadata_bytes(part.slot));
+        self.acceleration.on_commit_response(bytes, now);
     }
 
-    /// Commits before the interval has passed, if a backlog waits for that. A rebalance or a shutdown makes its own commits.
-    pub(super) fn commit_early(&mut self, core: &mut EngineCore, is_leaving: bool, now: Timestamp) {
-        if is_leaving {
-            self.acceleration.end();
+    /// Moves the topic lists, and schedules a comparison with the members that get these partitions.
+    pub(super) fn end_assignments(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        ended: &[SlottedPartition],
+    ) {
+        for (slot, _) in ended {
+            self.topic_lists.remove_holder(*slot);
         }
-        self.acceleration.commit_if_due(core, now);
-    }
-
-    /// Schedules a comparison with the members that get this one's partitions.
-    pub(super) fn on_assignments_ended(&mut self, now: Timestamp) {
         if self.gated.is_some() {
-            self.peers.schedule_check(now);
+            self.peers.schedule_check(cx.now());
         }
+        self.place_topic_lists(core, cx);
     }
 
     pub(super) fn last_error(&self) -> Option<&ClientError> {
@@ -176,21 +217,18 @@ impl CausalRequests {
     pub(super) fn read_group_for(
         &mut self,
         job: u64,
-        gate: &CausalGate,
+        core: &EngineCore,
         cluster: &mut impl Cluster,
-        topics: &[Arc<str>],
     ) {
         (self.group_needed_for, self.retry_group_at) = (job, None);
-        self.request_group(Some(job), gate, cluster, topics);
+        self.request_group(Some(job), core, cluster);
     }
 
-    fn request_group(
-        &self,
-        id: Option<u64>,
-        gate: &CausalGate,
-        cluster: &mut impl Cluster,
-        topics: &[Arc<str>],
-    ) {
+    fn request_group(&self, id: Option<u64>, core: &EngineCore, cluster: &mut impl Cluster) {
+        let Some(gate) = core.gate().as_causal() else {
+            return;
+        };
+        let topics = self.subscription.names();
         let writer = cluster
             .member()
             .map(|member| fingerprint(member.id.as_bytes()));
@@ -203,7 +241,7 @@ impl CausalRequests {
                 .collect(),
             deleted_ids: self.deleted_topics.clone(),
             writer: writer
-                .or(self.gated().map(|it| it.writer))
+                .or(self.gated.as_ref().map(|it| it.writer))
                 .unwrap_or_default(),
             scope: self.scope,
             restored: id.map_or_else(Vec::new, |_| self.blocked_restores.partitions()),
@@ -213,10 +251,16 @@ impl CausalRequests {
     /// Returns the resolved start offsets if the group's commits have been read. Otherwise stores them until then.
     pub(super) fn block_until_group_read(
         &mut self,
+        slots: &Slots,
         response: RestoreResponse,
-        commits: RestoredCommits,
         now: Timestamp,
     ) -> Option<RestoreResponse> {
+        let commits = response.restored.iter().filter_map(|(slot, found)| {
+            let restored = &found.as_ref().ok()?.restored;
+            let order = CommitOrder::of(restored.committed?, &restored.rider);
+            Some((slots.partition(*slot).clone(), order))
+        });
+        let commits = commits.collect();
         if self.blocked_restores.is_served(&response) {
             if self.blocked_restores.covers(&commits) {
                 return Some(response);
@@ -230,11 +274,11 @@ impl CausalRequests {
     pub(super) fn on_response(
         &mut self,
         core: &mut EngineCore,
-        slots: &Slots,
-        subscribed: &[Arc<str>],
+        cx: &Context,
         response: CausalResponse,
         now: Timestamp,
     ) -> CausalUpdate {
+        let slots = &cx.slots;
         match response {
             CausalResponse::Group {
                 id: None,
@@ -246,7 +290,7 @@ impl CausalRequests {
             } => {
                 self.compare_peers(slots, &group, now);
                 // A new epoch says that the shards of removed topics were copied, so they must be read first.
-                if self.gated() != Some(&group.changes.gated) {
+                if self.gated.as_ref() != Some(&group.changes.gated) {
                     self.retry_group_at = Some(now);
                 }
             }
@@ -255,7 +299,9 @@ impl CausalRequests {
                 group_snapshot: Ok(metadata),
             } => {
                 if let Some(gate) = core.gate_mut().as_causal_mut() {
-                    if let Some(error) = missing_topic_error(gate, subscribed, &metadata) {
+                    if let Some(error) =
+                        missing_topic_error(gate, self.subscription.names(), &metadata)
+                    {
                         tracing::warn!(
                             %error,
                             runbook = runbook::CAUSAL_DELIVERY,
@@ -278,6 +324,8 @@ impl CausalRequests {
                 self.delivered = metadata.changes.delivered;
                 self.last_error = None;
                 self.scanned_records = None;
+                self.topic_lists.on_group_read();
+                self.place_topic_lists(core, cx);
                 return CausalUpdate::GroupRead { unblocked };
             }
             CausalResponse::Group {
@@ -360,27 +408,42 @@ impl CausalRequests {
         deadlines.min().unwrap_or(Timestamp::NEVER)
     }
 
-    /// Sends the requests that are due.
+    /// Sends the requests that are due, and commits early if a backlog waits for that. A member that `is_leaving`, in a
+    /// rebalance or a shutdown, makes its own commits.
     pub(super) fn poll(
+        &mut self,
+        core: &mut EngineCore,
+        cluster: &mut impl Cluster,
+        slots: &Slots,
+        is_leaving: bool,
+        now: Timestamp,
+    ) {
+        self.send_due_requests(core, cluster, slots, now);
+        if is_leaving {
+            self.acceleration.end();
+        }
+        self.acceleration.commit_if_due(core, now);
+    }
+
+    fn send_due_requests(
         &mut self,
         core: &EngineCore,
         cluster: &mut impl Cluster,
         slots: &Slots,
-        subscribed: &[Arc<str>],
         now: Timestamp,
     ) {
         let Some(gate) = core.gate().as_causal() else {
             return;
         };
         if self.retry_group_at.is_some_and(|at| now >= at) {
-            self.read_group_for(self.group_needed_for, gate, cluster, subscribed);
+            self.read_group_for(self.group_needed_for, core, cluster);
         }
         if self.gated.is_some() && slots.assigned().next().is_some() {
             let generation = || cluster.member().map(|member| member.generation);
             self.peers.poll_generation(generation, now);
         }
         if self.peers.take_due_check(now) {
-            self.request_group(None, gate, cluster, subscribed);
+            self.request_group(None, core, cluster);
         }
         if self.is_polling || now < self.next_poll_at {
             return;

@@ -8,15 +8,16 @@ use std::collections::BTreeMap;
 use keyway_causal::{CausalGate, CausalStop, Causes, Channel};
 use keyway_core::Restored;
 
-use super::CausalRequests;
+use super::Causal;
 use crate::api::errors::stop::StopReason;
 use crate::base::runbook;
 use crate::cluster::causal::delivered::Delivered;
 use crate::cluster::jobs::causal::GroupSnapshot;
 use crate::cluster::jobs::restore::ResolvedStart;
 use crate::kafka::TopicPartition;
+use crate::member::gate::EngineCore;
 
-impl CausalRequests {
+impl Causal {
     /// Stops this member if another one would stop for a joining partition. Otherwise the topic's other partitions would get commits,
     /// and a rejected deploy would be half applied.
     pub(super) fn stop_if_join_is_rejected(&self, gate: &mut CausalGate, group: &GroupSnapshot) {
@@ -49,13 +50,16 @@ impl CausalRequests {
 
     /// Checks that retention has deleted no unread records, which may be the causes of records that are still to come. Those that
     /// `skip_joined` skips don't count.
-    pub(in crate::member::partitions) fn check_deleted(
+    pub(crate) fn check_deleted(
         &self,
-        gate: &CausalGate,
+        core: &EngineCore,
         partition: &TopicPartition,
         restored: &Restored,
     ) -> Result<(), StopReason> {
-        let joining = self.joining(gate, partition);
+        let joining = core
+            .gate()
+            .as_causal()
+            .and_then(|gate| self.joining(gate, partition));
         let skipped_to = joining.map(|(_, delivered)| delivered.position().next());
         match restored.committed {
             Some(committed) if Some(committed).max(skipped_to) < Some(restored.start) => {
@@ -73,13 +77,16 @@ impl CausalRequests {
     ///
     /// # Errors
     /// If that would skip records without `skip_joined`.
-    pub(in crate::member::partitions) fn adjust_start(
+    pub(crate) fn adjust_start(
         &self,
-        gate: &CausalGate,
+        core: &EngineCore,
         partition: &TopicPartition,
         found: &ResolvedStart,
     ) -> Result<Restored, StopReason> {
         let mut restored = found.restored.clone();
+        let Some(gate) = core.gate().as_causal() else {
+            return Ok(restored);
+        };
         // No old record runs in a topic that is added at its end, even if a member without it has just run a newer one's effect.
         let is_at_end = restored.committed.is_none() && Some(restored.start) == found.log_end;
         let joining = self.joining(gate, partition);

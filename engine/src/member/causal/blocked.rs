@@ -11,7 +11,7 @@ use crate::cluster::jobs::restore::RestoreResponse;
 use crate::kafka::TopicPartition;
 
 /// The commits with which partitions are restored.
-pub(in crate::member::partitions) type RestoredCommits = Vec<(TopicPartition, CommitOrder)>;
+pub(crate) type RestoredCommits = Vec<(TopicPartition, CommitOrder)>;
 
 #[derive(Default)]
 pub(super) struct BlockedRestores {
