@@ -74,11 +74,11 @@ impl<C: Cluster> Member<C> {
                     );
                 }
                 Action::BeginBarrier(topic) => {
-                    self.partitions
+                    self.stages
                         .begin_barrier(&mut self.cluster, &self.cx, topic, now);
                 }
                 Action::MergeTimedOut(place) => {
-                    self.partitions.report_merge_timeout(&mut self.cx, place);
+                    self.stages.report_merge_timeout(&mut self.cx, place);
                 }
                 Action::Crash(event) => health::log_crash_event(&self.core, &mut self.cx, event),
                 Action::CommitOverflow(CommitOverflow { slot, chars, limit }) => {
@@ -244,7 +244,7 @@ impl<C: Cluster> Member<C> {
         let gated = self.causal.as_mut().map(Causal::plan_topic_lists);
         let descriptors = plan.commit.partitions.iter().map(|part| {
             let gated = gated.as_ref().and_then(|gated| gated(part.slot));
-            let fold = self.partitions.fold(part.slot);
+            let fold = self.stages.fold(part.slot);
             (part.slot, StateDescriptor { gated, fold })
         });
         let descriptors = descriptors.filter(|(_, it)| *it != StateDescriptor::default());

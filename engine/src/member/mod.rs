@@ -40,6 +40,7 @@ mod records;
 mod responses;
 mod shutdown;
 mod slots;
+mod stages;
 mod start;
 mod stepping;
 mod topics;
@@ -62,6 +63,7 @@ use self::partitions::Partitions;
 pub(crate) use self::partitions::PauseTarget;
 use self::records::Records;
 use self::shutdown::{Shutdown, ShutdownPlan};
+use self::stages::Stages;
 pub(crate) use self::start::MemberParts;
 pub(crate) use self::topics::RefreshSchedule;
 use self::topics::Topics;
@@ -87,6 +89,7 @@ pub(crate) struct Member<C> {
     partitions: Partitions,
     /// `None` without causal delivery.
     causal: Option<Causal>,
+    stages: Stages,
     writes: Writes,
     health: HealthMonitor,
     shutdown: Shutdown,

@@ -17,12 +17,15 @@
 
 use std::slice;
 
+use keyway_causal::sections_of;
 use keyway_core::{PartitionSlot, Timestamp};
+use keyway_rider::descriptor::StateDescriptor;
 
 use super::Member;
 use super::context::warn_on_error;
-use super::partitions::{Restore, start_position};
+use super::partitions::{Continued, Restore, start_position};
 use super::slots::{SlottedPartition, without_slots};
+use super::stages::Fold;
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::Prepared;
 use crate::base::runbook;
@@ -295,41 +298,13 @@ impl<C: Cluster> Member<C> {
         now: Timestamp,
     ) -> Vec<Start> {
         let checked = self.check_commits(ready);
-        let states = ready.iter().map(|&(slot, _, found)| {
-            let restored = match &self.causal {
-                Some(causal) => {
-                    causal.adjust_start(&self.core, self.cx.slots.partition(slot), found)?
-                }
-                None => found.restored.clone(),
-            };
-            self.partitions
-                .continue_state(&mut self.cx, slot, found, restored)
-        });
+        let states = ready
+            .iter()
+            .map(|&(slot, _, found)| self.continue_state(slot, found));
         match checked.and_then(|()| states.collect::<Result<Vec<_>, _>>()) {
             Ok(states) => {
                 for (&(slot, _, found), state) in ready.iter().zip(states) {
-                    self.topics
-                        .begin_assignment(self.cx.slots.partition(slot), found, now);
-                    let log_end = found.log_end.unwrap_or(state.restored.start);
-                    let stored = state.stored.gated.clone();
-                    let result = self.partitions.begin_assignment(
-                        &mut self.core,
-                        &self.cluster,
-                        &mut self.cx,
-                        (slot, found),
-                        state,
-                        now,
-                    );
-                    self.membership.begin_assignment(&mut self.core, slot);
-                    if let Some(causal) = &mut self.causal {
-                        causal.begin_assignment(
-                            &mut self.core,
-                            slot,
-                            log_end,
-                            stored.as_ref(),
-                            now,
-                        );
-                    }
+                    let result = self.begin_assignment(slot, found, state, now);
                     self.stop_on_error(result, now);
                 }
                 if let Some(causal) = &mut self.causal {
@@ -344,6 +319,62 @@ impl<C: Cluster> Member<C> {
         starts.collect()
     }
 
+    /// Returns the state that belongs to a partition's commit, or an error if a part of it is missing.
+    fn continue_state(
+        &mut self,
+        slot: PartitionSlot,
+        found: &ResolvedStart,
+    ) -> Result<(Continued, StateDescriptor, Fold), StopReason> {
+        let partition = self.cx.slots.partition(slot);
+        let restored = match &self.causal {
+            Some(causal) => causal.adjust_start(&self.core, partition, found)?,
+            None => found.restored.clone(),
+        };
+        let sections = sections_of(&restored.rider);
+        let stored = sections.descriptor.as_deref().map(StateDescriptor::decode);
+        if stored == Some(None) {
+            tracing::warn!(topic = &*partition.topic, %partition, runbook = runbook::METADATA_DISCARDED, "ignoring a damaged state descriptor");
+        }
+        let stored = stored.flatten().unwrap_or_default();
+        let fold = self.stages.check_fold(partition, &restored, stored.fold)?;
+        let (cx, rider) = (&mut self.cx, sections.application);
+        let continued = self
+            .partitions
+            .continue_state(cx, slot, found, restored, rider)?;
+        Ok((continued, stored, fold))
+    }
+
+    /// Begins a partition's assignment in each component, and then calls the user's hooks. Fails if `prepare` panics.
+    fn begin_assignment(
+        &mut self,
+        slot: PartitionSlot,
+        found: &ResolvedStart,
+        (mut continued, stored, fold): (Continued, StateDescriptor, Fold),
+        now: Timestamp,
+    ) -> Result<(), StopReason> {
+        let (core, cluster, cx) = (&mut self.core, &self.cluster, &mut self.cx);
+        let partition = &cx.slots.partition(slot).clone();
+        let start = (&mut continued, self.stages.merge_place(partition));
+        let epoch = self
+            .partitions
+            .begin_assignment(core, cluster, cx, (slot, found), start, now);
+        self.membership.begin_assignment(core, slot);
+        self.topics.begin_assignment(partition, found, now);
+        if let Some(causal) = &mut self.causal {
+            let log_end = found.log_end.unwrap_or(continued.restored.start);
+            causal.begin_assignment(core, slot, log_end, stored.gated.as_ref(), now);
+        }
+        let fold = self.stages.begin_assignment(core, slot, stored.fold, fold);
+
+        let committed = continued.restored.committed.map(|offset| offset.get());
+        cx.notify(|observer| observer.restored(partition, committed));
+        cx.notify(|observer| observer.assigned(partition));
+        tracing::debug!(%partition, committed, from = %core.base(slot), "starting the partition");
+        let (preparations, assigned) = (self.partitions.preparations(), &continued.assigned);
+        let failed = preparations.start(core, cluster, (slot, epoch), assigned, (found, fold), now);
+        failed.map_or(Ok(()), |failed| self.end_preparation(failed, now))
+    }
+
     /// Starts a partition that the application has prepared, at its store's offset if it has chosen one.
     pub(super) fn on_prepared(
         &mut self,
@@ -356,7 +387,10 @@ impl<C: Cluster> Member<C> {
             if self.shutdown.is_in_progress() || self.cx.shared.is_assignment_over(slot, epoch) {
                 return Ok(());
             }
-            match (self.partitions.take_unchecked_start(slot), prepared.seek_to) {
+            match (
+                self.partitions.preparations().take_unchecked(slot),
+                prepared.seek_to,
+            ) {
                 (Some(found), Some(offset)) => {
                     prepared.assignment.1 = self.partitions.seek(
                         &mut self.core,
@@ -382,8 +416,17 @@ impl<C: Cluster> Member<C> {
                 (None, _) => {}
             }
         }
-        self.partitions
-            .on_prepared(&mut self.core, &mut self.cx, prepared, now)
+        self.end_preparation(prepared, now)
+    }
+
+    /// Handles the result of the `prepare` hook, unless the assignment has ended in the meantime.
+    fn end_preparation(&mut self, prepared: Prepared, now: Timestamp) -> Result<(), StopReason> {
+        let (core, cx, (slot, epoch)) = (&mut self.core, &mut self.cx, prepared.assignment);
+        if cx.slots.epoch(slot) == Some(epoch) {
+            self.stages.on_prepared(core, cx, prepared, now)?;
+            self.partitions.on_prepared(core, cx, slot, now);
+        }
+        Ok(())
     }
 
     /// Returns the first partition's error and logs the others, so that one round of repairs is enough. With external offsets the
@@ -423,26 +466,29 @@ impl<C: Cluster> Member<C> {
             .check_restored(&self.cx, slot, found.with_key_offsets.as_ref())
     }
 
-    /// Ends the assignments of these partitions. Returns true if all their complete records are known to be committed.
+    /// Ends the assignments of these partitions in each component. Returns true if nothing was left to commit, including the
+    /// rider, and no commit was in flight.
     pub(super) fn end_assignments(&mut self, partitions: &[SlottedPartition]) -> bool {
-        for (slot, partition) in partitions {
-            self.topics.end_assignment(partition, self.core.base(*slot));
-        }
-        let ended = self.partitions.end_assignments(
-            &mut self.core,
-            &mut self.cx,
-            partitions,
-            |core, cx| {
-                if let Some(causal) = &mut self.causal {
-                    causal.end_assignments(core, cx, partitions);
-                }
-            },
-        );
-        for (_, partition) in partitions {
+        let (core, cx) = (&mut self.core, &mut self.cx);
+        let is_clean = partitions.iter().all(|(slot, _)| core.is_clean(*slot));
+        let mut ended = Vec::new();
+        for &(slot, ref partition) in partitions {
+            ended.extend(cx.slots.epoch(slot).map(|_| partition));
+            self.shutdown.end_assignment(core.is_committed(slot));
             self.health.on_partition_unassigned(partition);
+            self.topics.end_assignment(partition, core.base(slot));
+            self.stages.end_assignment(slot);
+            // Last, since it drops the core's state of the partition.
+            self.partitions.end_assignment(core, cx, slot);
         }
-        self.shutdown.on_assignments_ended(ended.all_committed);
-        ended.is_clean
+        cx.shared.notify_cancelled();
+        if let Some(causal) = &mut self.causal {
+            causal.end_assignments(core, cx, partitions);
+        }
+        for partition in ended {
+            cx.notify(|observer| observer.left(partition));
+        }
+        is_clean
     }
 
     /// Ends assignments and begins them again from the committed offsets, without a rebalance. Records that are complete

@@ -57,7 +57,7 @@ impl<C: Cluster> Member<C> {
                 }
             }
             Response::Barrier(barrier) => {
-                self.partitions
+                self.stages
                     .on_barrier(&mut self.core, &mut self.cx, *barrier, now);
             }
             Response::TopicsListed(response) => self.on_topic_list(response, now),
@@ -167,7 +167,7 @@ impl<C: Cluster> Member<C> {
         self.writes
             .end_commit_span(&self.cx, &response.end.finished, &response.end.staged);
         self.health.on_commit_finished(&response.end.finished);
-        self.partitions
+        self.stages
             .advance_changelogs(&self.cx, &response.end.finished, &response.ends);
         self.notify_stored(&response.end.finished, &response.ends, now);
         self.partitions.end_supplied_riders(

@@ -76,9 +76,9 @@ impl Shutdown {
         self.is_abandoned
     }
 
-    /// Records that assignments have ended. Before a shutdown this is ignored: the next owner reprocesses uncommitted records.
-    pub(super) fn on_assignments_ended(&mut self, all_committed: bool) {
-        self.dropped_uncommitted |= self.is_in_progress() && !all_committed;
+    /// Records that an assignment ends. Before a shutdown this is ignored: the next owner reprocesses uncommitted records.
+    pub(super) fn end_assignment(&mut self, is_committed: bool) {
+        self.dropped_uncommitted |= self.is_in_progress() && !is_committed;
     }
 
     pub(super) fn has_dropped_uncommitted(&self) -> bool {

@@ -14,6 +14,7 @@ use super::partitions::Partitions;
 use super::records::Records;
 use super::shutdown::Shutdown;
 use super::slots::Slots;
+use super::stages::Stages;
 use super::topics::Topics;
 use super::writes::Writes;
 use super::{Inbound, Inbox, Member, RefreshSchedule};
@@ -76,6 +77,7 @@ impl<C: Cluster> Member<C> {
             membership: Membership::new::<C>(settings),
             partitions,
             causal: Causal::of(settings),
+            stages: Stages::new(settings),
             writes: Writes::new(settings),
             health,
             shutdown: Shutdown::new(settings),

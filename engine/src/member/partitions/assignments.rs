@@ -1,65 +1,34 @@
-//! The beginning and the end of a partition's assignment, in one place for all the state that belongs to it.
-//!
-//! | state of an assignment | kept in |
-//! |---|---|
-//! | the fencing token, and the lease that workers check before each record | [`Shared`](crate::api::context::Shared) |
-//! | the epoch, which distinguishes its records and results from those of other assignments | the core, and `slots.rs` |
-//! | the permission to commit, and the rider that the broker has stored | [`OwnedPartitions`](crate::cluster::owned::OwnedPartitions) |
-//! | the pending `prepare` hook | `preparations.rs` |
-//! | what its commits say of its fold | `descriptors.rs` |
-//! | whether its commits list the group's topics | `topic_lists.rs` |
-//! | the topic id | `topic_ids.rs`, and `Shared` for its records |
-//!
-//! Only [`Partitions::begin_assignment`] and [`Partitions::end_assignments`] create and remove this state. The
-//! exception is the lease: a revoke ends it earlier, so that no more records start while the revoke waits for running
-//! handlers.
+//! Gives a partition to the core and the commit threads, moves it, and takes it back. `member/assignments.rs` has the order of
+//! all components' steps.
 
 use keyway_causal::sections_of;
-use keyway_core::internal::Assignment;
+use keyway_core::internal::{Assignment, MergePlace};
 use keyway_core::{CommitFinished, Epoch, PartitionSlot, Restored, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
 
 use super::Partitions;
 use super::continuity::Continued;
+use super::preparations::Preparations;
 use crate::api::context::Fence;
-use crate::api::errors::stop::StopReason;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::restore::ResolvedStart;
 use crate::kafka::{Start, TopicPartition};
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
-use crate::member::slots::SlottedPartition;
-
-/// Whether assignments that have just ended were fully committed.
-pub(crate) struct EndedAssignments {
-    /// True if nothing was left to commit, including the rider, and no commit was in flight.
-    pub(crate) is_clean: bool,
-    /// True if every completed record was committed. The final report shows this.
-    pub(crate) all_committed: bool,
-}
 
 impl Partitions {
-    /// Begins the assignment of a partition whose start offset is known. From now on its records are processed and committed.
-    ///
-    /// # Errors
-    /// If the `prepare` hook panics.
+    /// Gives a partition whose start offset is known to the core. From now on its records are processed and committed.
     pub(crate) fn begin_assignment(
         &mut self,
         core: &mut EngineCore,
         cluster: &impl Cluster,
         cx: &mut Context,
         (slot, found): (PartitionSlot, &ResolvedStart),
-        continued: Continued,
+        (continued, merge): (&mut Continued, Option<MergePlace>),
         now: Timestamp,
-    ) -> Result<(), StopReason> {
-        let Continued {
-            restored,
-            assigned,
-            state,
-            stored,
-            fold,
-        } = continued;
+    ) -> Epoch {
+        let (assigned, state) = (&continued.assigned, continued.state.take());
         // The fencing token must be set before the core grants the partition's lease. See `Shared::admit` for the
         // reason.
         cx.shared.set_fence(slot, self.fencing_token(cluster));
@@ -72,35 +41,25 @@ impl Partitions {
         let has_foreign_metadata =
             state.is_some() && assigned.rider == Rider::Unreadable && assigned.map_discarded;
         let start = Assignment {
-            restored: &restored,
+            restored: &continued.restored,
             progress,
             state,
             had_rider: Some(assigned.rider != Rider::None),
-            merge: self.sequencing.place_of(cx.slots.partition(slot)),
+            merge,
         };
         let epoch = core.assigned_with(slot, start, now);
         self.register_epoch(core, cx, (slot, epoch), found, now);
-
-        let partition = cx.slots.partition(slot);
-
         if has_foreign_metadata {
             core.rewrite_rider(slot);
         }
-        let fold = self.begin_descriptor(core, slot, &stored, fold);
-        if self.pauses.contains(partition) {
+        if self.pauses.contains(&assigned.partition) {
             core.pause_by_user(slot);
         }
-        let committed = restored.committed.map(|offset| offset.get());
-        cx.notify(|observer| observer.restored(partition, committed));
-        cx.notify(|observer| observer.assigned(partition));
-        tracing::debug!(%partition, committed, from = %core.base(slot), "starting the partition");
-        match self
-            .preparations
-            .start(core, cluster, (slot, epoch), &assigned, (found, fold), now)
-        {
-            Some(failed) => self.on_prepared(core, cx, failed, now),
-            None => Ok(()),
-        }
+        epoch
+    }
+
+    pub(crate) fn preparations(&mut self) -> &mut Preparations {
+        &mut self.preparations
     }
 
     fn register_epoch(
@@ -132,11 +91,6 @@ impl Partitions {
 
     pub(crate) fn has_external_offsets(&self) -> bool {
         self.preparations.has_external_offsets()
-    }
-
-    /// With external offsets, takes the start that the group's commit gives a partition that is being prepared.
-    pub(crate) fn take_unchecked_start(&mut self, slot: PartitionSlot) -> Option<ResolvedStart> {
-        self.preparations.take_unchecked(slot)
     }
 
     /// Moves an assignment whose records have not started to `offset`, as if the group had no commit. It stays paused. Returns
@@ -200,40 +154,19 @@ impl Partitions {
         Fence::new(u64::try_from(member.generation).ok()?)
     }
 
-    /// Ends the assignments of these partitions. Results and records that arrive for them later are ignored.
-    pub(crate) fn end_assignments(
+    /// Takes a partition from the core. Results and records that arrive for it later are ignored.
+    pub(crate) fn end_assignment(
         &mut self,
         core: &mut EngineCore,
         cx: &mut Context,
-        partitions: &[SlottedPartition],
-        on_ended: impl FnOnce(&mut EngineCore, &Context),
-    ) -> EndedAssignments {
-        let is_clean = partitions.iter().all(|(slot, _)| core.is_clean(*slot));
-        let mut all_committed = true;
-        let mut ended = Vec::new();
-        for (slot, partition) in partitions {
-            ended.extend(cx.slots.epoch(*slot).map(|_| partition));
-            self.folds.remove(slot);
-
-            self.preparations.remove(*slot);
-
-            // Check this before `core.revoked`, which drops the partition's commit state.
-            all_committed &= core.is_committed(*slot);
-            self.restores.remove_deferred(*slot);
-            self.out_of_range.remove(*slot);
-            cx.owned.remove(*slot);
-            cx.slots.set_epoch(*slot, None);
-            core.revoked(*slot);
-        }
-        cx.shared.notify_cancelled();
-        on_ended(core, cx);
-        for partition in ended {
-            cx.notify(|observer| observer.left(partition));
-        }
-        EndedAssignments {
-            is_clean,
-            all_committed,
-        }
+        slot: PartitionSlot,
+    ) {
+        self.preparations.remove(slot);
+        self.restores.remove_deferred(slot);
+        self.out_of_range.remove(slot);
+        cx.owned.remove(slot);
+        cx.slots.set_epoch(slot, None);
+        core.revoked(slot);
     }
 }
 

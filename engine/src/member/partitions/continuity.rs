@@ -1,15 +1,12 @@
-//! Decides whether an assigned partition's state can be continued. If not, its assignment never begins, so its commit stays as it is.
+//! Restores the rider state of an assigned partition, and reports one that does not match its offsets.
 
 use std::time::Duration;
 
-use keyway_causal::sections_of;
 use keyway_core::{PartitionSlot, Restored};
-use keyway_rider::descriptor::{FoldState, StateDescriptor};
 use keyway_rider::{Rider, StateCell};
 
 use super::Partitions;
 use crate::api::errors::stop::StopReason;
-use crate::api::hooks::FoldCheck;
 use crate::api::rider::Assigned;
 use crate::base::runbook;
 use crate::cluster::jobs::restore::ResolvedStart;
@@ -21,25 +18,12 @@ use crate::status::snapshot::{Trouble, TroubleKind};
 pub(crate) struct Continued {
     /// The commit and the start offset, which causal delivery may have raised.
     pub(crate) restored: Restored,
-    pub(super) assigned: Assigned,
+    pub(crate) assigned: Assigned,
     pub(super) state: Option<StateCell>,
-    /// The descriptor in the commit.
-    pub(crate) stored: StateDescriptor,
-    pub(super) fold: Fold,
-}
-
-pub(super) enum Fold {
-    /// This member has no fold for the partition. Its commits still describe one that was removed.
-    Absent(Option<FoldState>),
-    /// The decision needs the changelog, so it is made while the partition is prepared.
-    Unchecked(FoldCheck),
 }
 
 impl Partitions {
-    /// Returns the state that belongs to a partition's commit.
-    ///
-    /// # Errors
-    /// If a part of it is missing.
+    /// Passes the application's rider to its hooks, which may reject it.
     pub(crate) fn continue_state(
         &self,
 
@@ -47,31 +31,14 @@ impl Partitions {
         slot: PartitionSlot,
         found: &ResolvedStart,
         restored: Restored,
+        rider: Rider,
     ) -> Result<Continued, StopReason> {
         let partition = cx.slots.partition(slot);
 
-        let sections = sections_of(&restored.rider);
-        let stored = sections.descriptor.as_deref().map(StateDescriptor::decode);
-        if stored == Some(None) {
-            tracing::warn!(topic = &*partition.topic, %partition, runbook = runbook::METADATA_DISCARDED, "ignoring a damaged state descriptor");
-        }
-        let stored = stored.flatten().unwrap_or_default();
-        let check = FoldCheck {
-            partition: partition.clone(),
-            committed: restored.committed,
-            has_leader_epoch: restored.leader_epoch.is_some(),
-            stored: stored.fold,
-            accepted_losses: self.fold_settings.accepted_losses.clone(),
-        };
-        let fold = if self.fold_settings.changelogs.contains_key(&partition.topic) {
-            Fold::Unchecked(check)
-        } else {
-            Fold::Absent(check.decide(None)?)
-        };
         let assigned = Assigned {
             partition: partition.clone(),
             offset: restored.committed.unwrap_or(restored.start).get(),
-            rider: sections.application,
+            rider,
             map_discarded: found.map_discarded,
             log_truncated: found.log_truncated,
         };
@@ -83,8 +50,6 @@ impl Partitions {
             restored,
             assigned,
             state,
-            stored,
-            fold,
         })
     }
 }
@@ -119,15 +84,6 @@ fn report_lost_state(cx: &mut Context, assigned: &Assigned, error: String) {
     );
     let trouble = Trouble::new(TroubleKind::RiderStateLost, Duration::ZERO);
     cx.record_incident(trouble.at(partition, *offset).with_error(error));
-}
-
-/// The member continues, since version 0.1.5 can write the same commit, and so does a reset that restores an expired offset.
-pub(super) fn report_fold_reset(cx: &mut Context, partition: &TopicPartition, offset: i64) {
-    let error = "the fold has state, but its commit looks like that of a reset by another tool. If that has moved the offset \
-        forwards, the state lacks the skipped records: fold again with a new stage name and a new changelog";
-    tracing::warn!(topic = &*partition.topic, %partition, offset, runbook = runbook::FOLD_OFFSET_RESET, "{error}");
-    let trouble = Trouble::new(TroubleKind::FoldOffsetReset, Duration::ZERO);
-    cx.record_incident(trouble.at(partition, offset).with_error(error));
 }
 
 #[cfg(test)]

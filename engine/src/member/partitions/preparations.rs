@@ -19,7 +19,7 @@ use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
 
 /// The calls of the `prepare` hook that are in progress.
-pub(super) struct Preparations {
+pub(crate) struct Preparations {
     hooks: Hooks,
     replies: Replies<Prepared>,
     pending: BTreeMap<PartitionSlot, PendingPreparation>,
@@ -49,7 +49,7 @@ impl Preparations {
     }
 
     /// Passes a new assignment to the `prepare` hook, if there is one. If the hook panics, returns the failed result.
-    pub(super) fn start(
+    pub(crate) fn start(
         &mut self,
         core: &mut EngineCore,
         cluster: &impl Cluster,
@@ -115,7 +115,8 @@ impl Preparations {
         self.hooks.has_external_offsets
     }
 
-    pub(super) fn take_unchecked(&mut self, slot: PartitionSlot) -> Option<ResolvedStart> {
+    /// With external offsets, takes the start that the group's commit gives a partition that is being prepared.
+    pub(crate) fn take_unchecked(&mut self, slot: PartitionSlot) -> Option<ResolvedStart> {
         self.pending.get_mut(&slot)?.unchecked.take()
     }
 

@@ -4,25 +4,19 @@ use keyway_core::Timestamp;
 use keyway_core::internal::{MAX_MERGE_WAIT, MergePlace, UpstreamBarrier};
 use keyway_offsets::Offset;
 
-use super::Partitions;
+use super::Stages;
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::barrier::Barrier;
-use crate::config::sequencing::Sequencing;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 
-pub(super) fn barriers(sequencing: Option<&Sequencing>) -> Vec<Barrier> {
-    let topics = sequencing
-        .into_iter()
-        .flat_map(Sequencing::topics_with_upstream);
-    topics
-        .map(|(topic, groups)| Barrier::new(topic, groups))
-        .collect()
-}
+impl Stages {
+    pub(crate) fn merge_place(&self, partition: &TopicPartition) -> Option<MergePlace> {
+        self.sequencing.place_of(partition)
+    }
 
-impl Partitions {
     /// Begins a barrier for a merged topic, unless one is in flight. The core then repeats its request.
     pub(crate) fn begin_barrier(
         &mut self,
