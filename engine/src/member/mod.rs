@@ -25,6 +25,7 @@
 //! a shutdown, because both can affect every component.
 
 mod actions;
+mod assignments;
 mod causal;
 mod context;
 mod core_config;
@@ -38,6 +39,7 @@ mod partitions;
 mod rebalance;
 mod records;
 mod responses;
+mod restarts;
 mod shutdown;
 mod slots;
 mod stages;

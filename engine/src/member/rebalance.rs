@@ -17,20 +17,13 @@
 
 use std::slice;
 
-use keyway_causal::sections_of;
 use keyway_core::{PartitionSlot, Timestamp};
-use keyway_rider::descriptor::StateDescriptor;
 
 use super::Member;
 use super::context::warn_on_error;
-use super::partitions::{Continued, Restore, start_position};
+use super::partitions::Restore;
 use super::slots::{SlottedPartition, without_slots};
-use super::stages::Fold;
-use crate::api::errors::stop::StopReason;
-use crate::api::hooks::Prepared;
-use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::jobs::commits::KeepAliveJob;
 use crate::cluster::jobs::restore::{ResolvedStart, RestoreResponse};
 use crate::kafka::{Start, TopicPartition};
 
@@ -109,43 +102,13 @@ impl<C: Cluster> Member<C> {
     }
 
     /// Ends the revoke in progress without its final commit, since the partitions may already have a new owner.
-    fn abort_revoke(&mut self, now: Timestamp) {
+    pub(super) fn abort_revoke(&mut self, now: Timestamp) {
         let Some(revoked) = self.membership.abort_revoke() else {
             return;
         };
         if !self.drop_lost(&without_slots(&revoked), now) {
             self.restart_remaining(now);
         }
-    }
-
-    /// Stops the partitions for which a keep-alive has found another client's commit.
-    pub(super) fn yield_to_foreign_commits(&mut self, job: &KeepAliveJob, now: Timestamp) {
-        let contested = self
-            .membership
-            .report_foreign_commits(&mut self.cx, job, now);
-        if contested.is_empty() {
-            return;
-        }
-        let is_clean = self.end_without_commit(&contested, now);
-        self.partitions
-            .pause_contested(&mut self.cluster, contested, now);
-        if !is_clean {
-            self.restart_remaining(now);
-        }
-    }
-
-    /// Drops all partitions and stops the member if its client has reached another cluster. Call it between receiving
-    /// records, start offsets or topic ids and using them: librdkafka has the new cluster id by then.
-    pub(super) fn stop_if_cluster_changed(&mut self) {
-        let Err(error) = self.topics.check_cluster_id(&self.cluster) else {
-            return;
-        };
-        let now = self.cx.now();
-        self.abort_revoke(now);
-        self.partitions.cancel_restores();
-        let assigned = self.cx.slots.assigned_partitions();
-        self.end_without_commit(&assigned, now);
-        self.stop_with(error.into(), now);
     }
 
     /// Finishes the revoke in progress once it has nothing more to wait for, and rejoins the group when that is due.
@@ -211,7 +174,11 @@ impl<C: Cluster> Member<C> {
         is_clean
     }
 
-    fn end_without_commit(&mut self, partitions: &[SlottedPartition], now: Timestamp) -> bool {
+    pub(super) fn end_without_commit(
+        &mut self,
+        partitions: &[SlottedPartition],
+        now: Timestamp,
+    ) -> bool {
         // End the assignments before notifying the observer, so that none of their records starts while a slow observer
         // runs.
         let is_clean = self.end_assignments(partitions);
@@ -286,268 +253,6 @@ impl<C: Cluster> Member<C> {
             if !self.shutdown.is_in_progress() {
                 warn_on_error(self.cluster.resume(&[start.tp]));
             }
-        }
-    }
-
-    /// Begins the assignments of partitions whose start offsets are known. Returns the offsets to fetch from.
-    ///
-    /// If the state of one can't be continued, the member stops and none begins, so that its previous settings find their own commits.
-    fn begin_assignments(
-        &mut self,
-        ready: &[(PartitionSlot, TopicPartition, &ResolvedStart)],
-        now: Timestamp,
-    ) -> Vec<Start> {
-        let checked = self.check_commits(ready);
-        let states = ready
-            .iter()
-            .map(|&(slot, _, found)| self.continue_state(slot, found));
-        match checked.and_then(|()| states.collect::<Result<Vec<_>, _>>()) {
-            Ok(states) => {
-                for (&(slot, _, found), state) in ready.iter().zip(states) {
-                    let result = self.begin_assignment(slot, found, state, now);
-                    self.stop_on_error(result, now);
-                }
-                if let Some(causal) = &mut self.causal {
-                    causal.place_topic_lists(&mut self.core, &self.cx);
-                }
-            }
-            Err(reason) => self.stop_with(reason, now),
-        }
-        let starts = ready
-            .iter()
-            .map(|(slot, partition, found)| start_position(&self.core, *slot, partition, found));
-        starts.collect()
-    }
-
-    /// Returns the state that belongs to a partition's commit, or an error if a part of it is missing.
-    fn continue_state(
-        &mut self,
-        slot: PartitionSlot,
-        found: &ResolvedStart,
-    ) -> Result<(Continued, StateDescriptor, Fold), StopReason> {
-        let partition = self.cx.slots.partition(slot);
-        let restored = match &self.causal {
-            Some(causal) => causal.adjust_start(&self.core, partition, found)?,
-            None => found.restored.clone(),
-        };
-        let sections = sections_of(&restored.rider);
-        let stored = sections.descriptor.as_deref().map(StateDescriptor::decode);
-        if stored == Some(None) {
-            tracing::warn!(topic = &*partition.topic, %partition, runbook = runbook::METADATA_DISCARDED, "ignoring a damaged state descriptor");
-        }
-        let stored = stored.flatten().unwrap_or_default();
-        let fold = self.stages.check_fold(partition, &restored, stored.fold)?;
-        let (cx, rider) = (&mut self.cx, sections.application);
-        let continued = self
-            .partitions
-            .continue_state(cx, slot, found, restored, rider)?;
-        Ok((continued, stored, fold))
-    }
-
-    /// Begins a partition's assignment in each component, and then calls the user's hooks. Fails if `prepare` panics.
-    fn begin_assignment(
-        &mut self,
-        slot: PartitionSlot,
-        found: &ResolvedStart,
-        (mut continued, stored, fold): (Continued, StateDescriptor, Fold),
-        now: Timestamp,
-    ) -> Result<(), StopReason> {
-        let (core, cluster, cx) = (&mut self.core, &self.cluster, &mut self.cx);
-        let partition = &cx.slots.partition(slot).clone();
-        let start = (&mut continued, self.stages.merge_place(partition));
-        let epoch = self
-            .partitions
-            .begin_assignment(core, cluster, cx, (slot, found), start, now);
-        self.membership.begin_assignment(core, slot);
-        self.topics.begin_assignment(partition, found, now);
-        if let Some(causal) = &mut self.causal {
-            let log_end = found.log_end.unwrap_or(continued.restored.start);
-            causal.begin_assignment(core, slot, log_end, stored.gated.as_ref(), now);
-        }
-        let fold = self.stages.begin_assignment(core, slot, stored.fold, fold);
-
-        let committed = continued.restored.committed.map(|offset| offset.get());
-        cx.notify(|observer| observer.restored(partition, committed));
-        cx.notify(|observer| observer.assigned(partition));
-        tracing::debug!(%partition, committed, from = %core.base(slot), "starting the partition");
-        let (preparations, assigned) = (self.partitions.preparations(), &continued.assigned);
-        let failed = preparations.start(core, cluster, (slot, epoch), assigned, (found, fold), now);
-        failed.map_or(Ok(()), |failed| self.end_preparation(failed, now))
-    }
-
-    /// Starts a partition that the application has prepared, at its store's offset if it has chosen one.
-    pub(super) fn on_prepared(
-        &mut self,
-        mut prepared: Prepared,
-        now: Timestamp,
-    ) -> Result<(), StopReason> {
-        let (slot, epoch) = prepared.assignment;
-        if self.partitions.has_external_offsets() && prepared.result.is_ok() {
-            // A partition that is on its way out keeps its commit.
-            if self.shutdown.is_in_progress() || self.cx.shared.is_assignment_over(slot, epoch) {
-                return Ok(());
-            }
-            match (
-                self.partitions.preparations().take_unchecked(slot),
-                prepared.seek_to,
-            ) {
-                (Some(found), Some(offset)) => {
-                    prepared.assignment.1 = self.partitions.seek(
-                        &mut self.core,
-                        &mut self.cx,
-                        (slot, epoch),
-                        (found, offset),
-                        now,
-                    );
-                    self.membership.begin_assignment(&mut self.core, slot);
-                    self.topics.report_known_ids(&mut self.core, &self.cx);
-                    // Before the next poll: a record or an EOF from the old position would turn unread offsets into gaps.
-                    let tp = self.cx.slots.partition(slot).clone();
-                    warn_on_error(self.cluster.seek(&[Start {
-                        tp,
-                        offset: offset.get(),
-                        epoch_bound: None,
-                    }]));
-                }
-                (Some(found), None) => {
-                    self.check_commit(slot, &found)?;
-                    self.core.release_commits(slot, now);
-                }
-                (None, _) => {}
-            }
-        }
-        self.end_preparation(prepared, now)
-    }
-
-    /// Handles the result of the `prepare` hook, unless the assignment has ended in the meantime.
-    fn end_preparation(&mut self, prepared: Prepared, now: Timestamp) -> Result<(), StopReason> {
-        let (core, cx, (slot, epoch)) = (&mut self.core, &mut self.cx, prepared.assignment);
-        if cx.slots.epoch(slot) == Some(epoch) {
-            self.stages.on_prepared(core, cx, prepared, now)?;
-            self.partitions.on_prepared(core, cx, slot, now);
-        }
-        Ok(())
-    }
-
-    /// Returns the first partition's error and logs the others, so that one round of repairs is enough. With external offsets the
-    /// check waits for the preparation.
-    fn check_commits(
-        &mut self,
-        ready: &[(PartitionSlot, TopicPartition, &ResolvedStart)],
-    ) -> Result<(), StopReason> {
-        if self.partitions.has_external_offsets() {
-            return Ok(());
-        }
-        let mut errors = ready
-            .iter()
-            .filter_map(|&(slot, _, found)| self.check_commit(slot, found).err());
-        let first = errors.next();
-        for reason in errors {
-            tracing::error!(%reason, runbook = runbook::ENDED, "a partition can't start");
-        }
-        first.map_or(Ok(()), Err)
-    }
-
-    /// Checks that a partition may resume from the group's commit.
-    fn check_commit(
-        &mut self,
-        slot: PartitionSlot,
-        found: &ResolvedStart,
-    ) -> Result<(), StopReason> {
-        if let Some(reason) = &found.forbidden_reset {
-            return Err(reason.clone());
-        }
-        if let Some(causal) = &self.causal {
-            causal.check_deleted(&self.core, self.cx.slots.partition(slot), &found.restored)?;
-        }
-        self.partitions.report_deleted(&mut self.cx, slot, found)?;
-        self.records
-            .deferred()
-            .check_restored(&self.cx, slot, found.with_key_offsets.as_ref())
-    }
-
-    /// Ends the assignments of these partitions in each component. Returns true if nothing was left to commit, including the
-    /// rider, and no commit was in flight.
-    pub(super) fn end_assignments(&mut self, partitions: &[SlottedPartition]) -> bool {
-        let (core, cx) = (&mut self.core, &mut self.cx);
-        let is_clean = partitions.iter().all(|(slot, _)| core.is_clean(*slot));
-        let mut ended = Vec::new();
-        for &(slot, ref partition) in partitions {
-            ended.extend(cx.slots.epoch(slot).map(|_| partition));
-            self.shutdown.end_assignment(core.is_committed(slot));
-            self.health.on_partition_unassigned(partition);
-            self.topics.end_assignment(partition, core.base(slot));
-            self.stages.end_assignment(slot);
-            // Last, since it drops the core's state of the partition.
-            self.partitions.end_assignment(core, cx, slot);
-        }
-        cx.shared.notify_cancelled();
-        if let Some(causal) = &mut self.causal {
-            causal.end_assignments(core, cx, partitions);
-        }
-        for partition in ended {
-            cx.notify(|observer| observer.left(partition));
-        }
-        is_clean
-    }
-
-    /// Ends assignments and begins them again from the committed offsets, without a rebalance. Records that are complete
-    /// but not committed are processed again.
-    ///
-    /// The cause may be an offset out of range, a truncated log, a recreated topic (`is_recreated`), or causal delivery.
-    pub(super) fn restart_partitions(
-        &mut self,
-        partitions: &[TopicPartition],
-        is_recreated: bool,
-        now: Timestamp,
-    ) {
-        if self.shutdown.is_in_progress() {
-            return;
-        }
-        let restart = self.partitions.plan_restart(
-            &mut self.cluster,
-            &self.cx,
-            partitions,
-            is_recreated,
-            now,
-        );
-        let Some(restart) = restart else {
-            return;
-        };
-        let is_clean = self.end_assignments(restart.partitions());
-        self.partitions
-            .begin_restart(&self.core, &mut self.cluster, restart);
-        self.request_deferred_restores();
-        if !is_clean {
-            self.restart_remaining(now);
-        }
-    }
-
-    /// Restarts a partition whose fetch offset is out of range. Its hole map is kept, to report which records were
-    /// deleted.
-    pub(super) fn restart_out_of_range(&mut self, partition: TopicPartition, now: Timestamp) {
-        let assignment = self.cx.slots.assignment(&partition);
-        // With transactions, the in-memory hole map does not apply: a finished record counts as lost unless it was
-        // committed.
-        let assignment = assignment.filter(|_| !self.cx.shared.stages_outputs());
-        let map = assignment.map(|(slot, _)| (slot, self.core.progress(slot)));
-        self.restart_partitions(&[partition], false, now);
-        if let Some((slot, map)) = map {
-            self.partitions.keep_out_of_range_map(slot, map);
-        }
-    }
-
-    /// With causal delivery, restarts all remaining partitions after a partition was revoked or restarted with
-    /// completed but uncommitted records. Outputs caused by those records may already have been sent, or be in the
-    /// remaining partitions.
-    fn restart_remaining(&mut self, now: Timestamp) {
-        let (Some(causal), false) = (&mut self.causal, self.shutdown.is_in_progress()) else {
-            return;
-        };
-        let remaining = without_slots(&self.cx.slots.assigned_partitions());
-        if !remaining.is_empty() {
-            causal.record_restart(&remaining);
-            self.restart_partitions(&remaining, false, now);
         }
     }
 }
