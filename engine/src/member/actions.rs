@@ -119,17 +119,13 @@ impl<C: Cluster> Member<C> {
         }
         self.records.flush_pools(&self.core);
         self.writes.flush(&mut self.cluster);
-        if let Some(stream) = &mut self.ordered_stream {
-            stream.flush();
-        }
+
         self.execute_batched(batched, now);
     }
 
     /// Records that the core pauses or resumes a partition, and returns that partition.
     fn on_fetch_change(&mut self, slot: PartitionSlot, is_paused: bool) -> &TopicPartition {
-        if let Some(stream) = &mut self.ordered_stream {
-            stream.set_paused(&self.cx, slot, is_paused);
-        }
+        self.writes.on_fetch_change(&self.cx, slot, is_paused);
         self.cx.slots.partition(slot)
     }
 
@@ -169,9 +165,6 @@ impl<C: Cluster> Member<C> {
     }
 
     fn send_outputs(&mut self, sending: Sending<Message>, now: Timestamp) {
-        if let Some(stream) = &mut self.ordered_stream {
-            return stream.send(&mut self.core, &self.cx, sending, now);
-        }
         let Some(sending) = self
             .writes
             .admit_outputs(&mut self.core, &self.cx, sending, now)

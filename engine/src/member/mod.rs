@@ -34,7 +34,6 @@ mod health;
 mod inbox;
 mod leave;
 mod membership;
-mod ordered_stream;
 mod partitions;
 mod rebalance;
 mod records;
@@ -60,7 +59,6 @@ use self::gate::EngineCore;
 use self::health::{HealthMonitor, MemberView};
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
 use self::membership::Membership;
-use self::ordered_stream::OrderedStream;
 use self::partitions::Partitions;
 pub(crate) use self::partitions::PauseTarget;
 use self::records::Records;
@@ -84,7 +82,7 @@ pub(crate) struct Member<C> {
     cluster: C,
     cx: Context,
     records: Records,
-    ordered_stream: Option<OrderedStream>,
+
     inbox: Inbox,
     topics: Topics,
     membership: Membership,
@@ -165,9 +163,8 @@ impl<C: Cluster> Member<C> {
                 }
                 Inbound::Send(request) => self.writes.queue_standalone(request),
                 Inbound::Stream(event) => {
-                    if let Some(stream) = &mut self.ordered_stream {
-                        stream.on_event(&mut self.core, &self.cx, event, now);
-                    }
+                    self.writes
+                        .on_stream_event(&mut self.core, &self.cx, event, now);
                 }
                 Inbound::Pause(target) => self.set_paused(&target, true, now),
                 Inbound::Resume(target) => self.set_paused(&target, false, now),
@@ -227,9 +224,7 @@ impl<C: Cluster> Member<C> {
 
     /// Passes the workers' reports to the core. Returns the time at which the last report was read.
     fn drain_reports(&mut self) -> Timestamp {
-        if let Some(stream) = &mut self.ordered_stream {
-            stream.apply_acks(&mut self.core, self.cx.now());
-        }
+        self.writes.apply_stream_acks(&mut self.core, &self.cx);
         self.records.drain_reports(&mut self.core, &self.cx)
     }
 
@@ -238,7 +233,7 @@ impl<C: Cluster> Member<C> {
         let wake_on_report = self.shutdown.is_in_progress()
             || self.is_rebalancing()
             || self.shutdown.has_record_limit()
-            || self.ordered_stream.is_some();
+            || self.writes.has_ordered_stream();
         let wake_at = self.causal.as_ref().map_or(Timestamp::NEVER, |causal| {
             causal.wake_at(&self.core, self.cx.now())
         });
@@ -326,9 +321,8 @@ impl<C: Cluster> Member<C> {
         }
         let is_leaving = self.membership.is_revoking() || self.shutdown.is_in_progress();
         self.records.request_flush_of_streams(is_leaving);
-        if let Some(stream) = &mut self.ordered_stream {
-            stream.request_flush_if_blocked(&self.core, &self.cx, now);
-        }
+        self.writes
+            .request_flush_if_blocked(&self.core, &self.cx, now);
     }
 
     /// A member that is shutting down leaves unread records to the partition's next owner.
@@ -453,8 +447,7 @@ impl<C: Cluster> Member<C> {
         self.records.report_order_problems(&mut self.cx, now);
         let causal = self.causal.as_mut().zip(self.core.gate().as_causal());
         let causal = causal.map(|(causal, gate)| causal.status(gate, &self.cx.slots, now));
-        let stream = self.ordered_stream.as_mut();
-        let overdue_acks = stream.map_or_else(Vec::new, |stream| stream.troubles(&self.cx, now));
+        let overdue_acks = self.writes.overdue_acks(&self.cx, now);
         let view = MemberView {
             core: &self.core,
             cluster: &self.cluster,

@@ -9,7 +9,6 @@ use super::context::Context;
 use super::core_config::{core_config, new_gate};
 use super::health::HealthMonitor;
 use super::membership::Membership;
-use super::ordered_stream::OrderedStream;
 use super::partitions::Partitions;
 use super::records::Records;
 use super::shutdown::Shutdown;
@@ -71,14 +70,14 @@ impl<C: Cluster> Member<C> {
             cluster,
             cx,
             records,
-            ordered_stream: OrderedStream::of(settings, inbox.sender().replies(Inbound::Stream)),
+            writes: Writes::new(settings, inbox.sender().replies(Inbound::Stream)),
             inbox,
             topics: Topics::new(settings, refresh_schedule),
             membership: Membership::new::<C>(settings),
             partitions,
             causal: Causal::of(settings),
             stages: Stages::new(settings),
-            writes: Writes::new(settings),
+
             health,
             shutdown: Shutdown::new(settings),
         };

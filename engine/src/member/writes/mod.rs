@@ -8,6 +8,7 @@ mod commit_hooks;
 mod commits;
 mod dead_letters;
 mod metadata_loss;
+mod ordered_stream;
 mod outputs;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use self::commit_hooks::CommitHooks;
 use self::commits::CommitWaiter;
 use self::dead_letters::DeadLetterErrors;
 use self::metadata_loss::MetadataLoss;
+use self::ordered_stream::OrderedStream;
 use self::outputs::OutputErrors;
 use super::context::Context;
 use super::gate::EngineCore;
@@ -26,7 +28,9 @@ use crate::api::dead_letters::Origin;
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::SendRequest;
 use crate::api::record::Message;
+use crate::api::stream::StreamEvent;
 use crate::api::trace::OpenSpan;
+use crate::base::replies::Replies;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::writes::{Job, PREFETCH_DISTANCE, WriterReply};
 use crate::config::resolved::Settings;
@@ -46,6 +50,8 @@ pub(crate) struct Writes {
     commit_span: Option<OpenSpan>,
     commit_hooks: CommitHooks,
     commit_waiters: Vec<CommitWaiter>,
+    /// Takes the place of the producer, if the application reads an ordered stream.
+    stream: Option<OrderedStream>,
     output_errors: OutputErrors,
     dead_letter_errors: DeadLetterErrors,
     metadata_loss: MetadataLoss,
@@ -54,7 +60,7 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    pub(crate) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings, stream_events: Replies<StreamEvent>) -> Self {
         Self {
             group_id: settings
                 .client
@@ -68,6 +74,7 @@ impl Writes {
             commit_span: None,
             commit_hooks: CommitHooks::new(settings.hooks.commit_outputs.clone()),
             commit_waiters: Vec::new(),
+            stream: OrderedStream::of(settings, stream_events),
             output_errors: OutputErrors::default(),
             dead_letter_errors: DeadLetterErrors::default(),
             metadata_loss: MetadataLoss::new(settings),
@@ -79,10 +86,13 @@ impl Writes {
         }
     }
 
-    /// Passes the queued outputs and dead letters to the cluster.
+    /// Passes the queued outputs and dead letters to the cluster, or to the ordered stream.
     pub(crate) fn flush(&mut self, cluster: &mut impl Cluster) {
         if !self.batch.is_empty() {
             cluster.write(std::mem::take(&mut self.batch));
+        }
+        if let Some(stream) = &mut self.stream {
+            stream.flush();
         }
     }
 

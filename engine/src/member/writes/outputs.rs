@@ -189,7 +189,8 @@ impl Writes {
         }
     }
 
-    /// Returns a record's outputs if they can be sent. Otherwise reports them to the core as failed or not sent.
+    /// Returns a record's outputs if they go to the cluster. Otherwise passes the record to the ordered stream, or reports it
+    /// to the core as failed or not sent.
     pub(crate) fn admit_outputs(
         &mut self,
         core: &mut EngineCore,
@@ -197,6 +198,10 @@ impl Writes {
         sending: Sending<Message>,
         now: Timestamp,
     ) -> Option<Sending<Message>> {
+        if let Some(stream) = &mut self.stream {
+            stream.send(core, cx, sending, now);
+            return None;
+        }
         if sending.held_back {
             drop(sending.payload.take_outputs());
             let sending = fail_attempt(sending, HELD_BACK, &cx.shared, cx.observer());

@@ -21,14 +21,15 @@ use slab::Slab;
 
 use self::flush_request::{FlushRequest, Need};
 use self::overdue::OverdueAcks;
-use super::context::Context;
-use super::gate::EngineCore;
+use super::Writes;
 use crate::api::outcome::Outcome;
 use crate::api::record::{Message, Record, SharedRecord};
 use crate::api::stream::{LaneChannel, StreamEvent, StreamSender, Ticket, TicketId};
 use crate::base::replies::Replies;
 use crate::cluster::notify::notify_observer;
 use crate::config::resolved::Settings;
+use crate::member::context::Context;
+use crate::member::gate::EngineCore;
 use crate::status::snapshot::Trouble;
 use crate::workers::report_outcome;
 
@@ -76,6 +77,66 @@ struct Lane {
     window: u32,
     /// The lowest record that has to run again. The outcomes of later ones don't count.
     first_nack: Option<(Offset, Weak<SharedRecord>)>,
+}
+
+impl Writes {
+    pub(crate) fn has_ordered_stream(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    /// Call it while the core has no pending send. Successes wait for [`Writes::apply_stream_acks`].
+    pub(crate) fn on_stream_event(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        event: StreamEvent,
+        now: Timestamp,
+    ) {
+        let Some(stream) = &mut self.stream else {
+            return;
+        };
+        match event {
+            StreamEvent::Ack(id, outcome) => stream.on_ack(core, cx, id, outcome, now),
+            StreamEvent::Flush(last) => stream.flush_request.on_flush(last, &stream.unacked, now),
+        }
+    }
+
+    pub(crate) fn apply_stream_acks(&mut self, core: &mut EngineCore, cx: &Context) {
+        if let Some(stream) = self
+            .stream
+            .as_mut()
+            .filter(|it| !it.acknowledged.is_empty())
+        {
+            core.outputs_written(stream.acknowledged.drain(..), cx.now());
+        }
+    }
+
+    /// Records that the core pauses or resumes a partition's fetches.
+    pub(crate) fn on_fetch_change(&mut self, cx: &Context, slot: PartitionSlot, is_paused: bool) {
+        match &mut self.stream {
+            Some(stream) if is_paused => stream.paused.insert(slot, cx.slots.epoch(slot)),
+            Some(stream) => stream.paused.remove(&slot),
+            None => None,
+        };
+    }
+
+    pub(crate) fn overdue_acks(&mut self, cx: &Context, now: Timestamp) -> Vec<Trouble> {
+        self.stream.as_mut().map_or_else(Vec::new, |it| {
+            it.overdue.troubles(&mut it.unacked, &it.sender, cx, now)
+        })
+    }
+
+    pub(crate) fn request_flush_if_blocked(
+        &mut self,
+        core: &EngineCore,
+        cx: &Context,
+        now: Timestamp,
+    ) {
+        if let Some(stream) = &mut self.stream {
+            let need = stream.need(core, cx);
+            stream.flush_request.update(need, now);
+        }
+    }
 }
 
 impl OrderedStream {
@@ -166,20 +227,6 @@ impl OrderedStream {
         }
     }
 
-    /// Call it while the core has no pending send. Successes wait for [`OrderedStream::apply_acks`].
-    pub(super) fn on_event(
-        &mut self,
-        core: &mut EngineCore,
-        cx: &Context,
-        event: StreamEvent,
-        now: Timestamp,
-    ) {
-        match event {
-            StreamEvent::Ack(id, outcome) => self.on_ack(core, cx, id, outcome, now),
-            StreamEvent::Flush(last) => self.flush_request.on_flush(last, &self.unacked, now),
-        }
-    }
-
     fn on_ack(
         &mut self,
         core: &mut EngineCore,
@@ -260,35 +307,6 @@ impl OrderedStream {
         let result = update(lane);
         self.blocked_lanes += usize::from(lane.is_blocked());
         Some(result)
-    }
-
-    pub(super) fn apply_acks(&mut self, core: &mut EngineCore, now: Timestamp) {
-        if !self.acknowledged.is_empty() {
-            core.outputs_written(self.acknowledged.drain(..), now);
-        }
-    }
-
-    pub(super) fn set_paused(&mut self, cx: &Context, slot: PartitionSlot, is_paused: bool) {
-        if is_paused {
-            self.paused.insert(slot, cx.slots.epoch(slot));
-        } else {
-            self.paused.remove(&slot);
-        }
-    }
-
-    pub(super) fn troubles(&mut self, cx: &Context, now: Timestamp) -> Vec<Trouble> {
-        self.overdue
-            .troubles(&mut self.unacked, &self.sender, cx, now)
-    }
-
-    pub(super) fn request_flush_if_blocked(
-        &mut self,
-        core: &EngineCore,
-        cx: &Context,
-        now: Timestamp,
-    ) {
-        let need = self.need(core, cx);
-        self.flush_request.update(need, now);
     }
 
     /// A flush is needed if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
