@@ -9,7 +9,7 @@ use keyway_rider::descriptor::StateDescriptor;
 
 use super::causal::Causal;
 use super::context::warn_on_error;
-use super::{Member, health, records};
+use super::{Member, handlers, health, records};
 use crate::api::errors::stop::StopReason;
 use crate::api::record::Message;
 use crate::cluster::Cluster;
@@ -47,15 +47,15 @@ impl<C: Cluster> Member<C> {
         while let Some(action) = self.core.next_action() {
             match action {
                 Action::Dispatch(route, worker, work) => {
-                    if let Some(spent) = self.records.pool_mut(route).dispatch(worker, work) {
+                    if let Some(spent) = self.handlers.pool_mut(route).dispatch(worker, work) {
                         self.core.recycle(spent);
                     }
                 }
                 Action::Reopen(route, worker, lane) => {
-                    self.records.pool_mut(route).reopen(worker, lane);
+                    self.handlers.pool_mut(route).reopen(worker, lane);
                 }
                 Action::TakeBack(route, worker) => batched.reclaim.push((route, worker)),
-                Action::Retire(route, worker) => self.records.pool_mut(route).retire(worker),
+                Action::Retire(route, worker) => self.handlers.pool_mut(route).retire(worker),
                 Action::Commit(plan) => {
                     self.on_commit_sent(now);
                     let (plan, encoding) = self.with_encoding(*plan);
@@ -101,23 +101,23 @@ impl<C: Cluster> Member<C> {
                         .on_circuit_change(&mut self.cx, &self.writes, route, state, now);
                 }
                 Action::OnHold(at, without_topic) => {
-                    records::log_on_hold(&self.cx, &at, self.core.failed_key(&at), without_topic);
+                    handlers::log_on_hold(&self.cx, &at, self.core.failed_key(&at), without_topic);
                 }
                 Action::Skipped(at, payload) => {
-                    records::report_skipped(&self.cx, &at, payload);
+                    handlers::report_skipped(&self.cx, &at, payload);
                 }
                 Action::Send(sending) => self.send_outputs(sending, now),
                 Action::WriteDeadLetter(letter) => self.write_dead_letter(letter, now),
                 Action::StateLost(slot, offset, fault) => {
                     if let Some(reason) =
-                        records::rider_update_error(self.cx.slots.partition(slot), offset, fault)
+                        handlers::rider_update_error(self.cx.slots.partition(slot), offset, fault)
                     {
                         self.stop_without_commit(reason, now);
                     }
                 }
             }
         }
-        self.records.flush_pools(&self.core);
+        self.handlers.flush_pools(&self.core);
         self.writes.flush(&mut self.cluster);
 
         self.execute_batched(batched, now);
@@ -266,10 +266,10 @@ impl<C: Cluster> Member<C> {
 
     /// Reclaims the records that are queued behind slow attempts.
     pub(super) fn reclaim_from_slow_workers(&mut self, now: Timestamp) {
-        if !self.records.check_workers_if_due(now) {
+        if !self.handlers.check_workers_if_due(now) {
             return;
         }
-        while let Some((route, worker)) = self.records.next_slow_worker(&self.core, now) {
+        while let Some((route, worker)) = self.handlers.next_slow_worker(&self.core, now) {
             self.reclaim_queued(route, worker, now);
         }
     }
@@ -277,7 +277,7 @@ impl<C: Cluster> Member<C> {
     /// Takes back the queued records of all workers, so that a revoked partition's records don't wait behind other
     /// partitions' records.
     pub(super) fn reclaim_all_queued(&mut self, now: Timestamp) {
-        for route in self.records.routes() {
+        for route in self.handlers.routes() {
             for worker in (0..self.core.workers(route)).map(WorkerIndex) {
                 if self.core.holds_more_than_one(route, worker) {
                     self.reclaim_queued(route, worker, now);
@@ -291,7 +291,7 @@ impl<C: Cluster> Member<C> {
     /// The core must get the reclaimed records before any pending results of that worker. If it got a result first, it
     /// would dispatch the rest of that record's lane to the worker, overtaking the reclaimed records.
     fn reclaim_queued(&mut self, route: RouteId, worker: WorkerIndex, now: Timestamp) {
-        self.records
+        self.handlers
             .reclaim_queued(&mut self.core, route, worker, now);
         // Finished records free capacity at the worker, so the core may dispatch more records to it. If the worker is
         // still slow, the next check reclaims those too.

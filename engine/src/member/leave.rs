@@ -41,7 +41,7 @@ impl<C: Cluster> Member<C> {
         self.cx.shared.notify_cancelled();
         self.health.remove_stale_metrics();
         self.cluster.abandon();
-        self.records.close_pools();
+        self.handlers.close_pools();
         Err(StopReason::Abandoned)
     }
 
@@ -60,7 +60,7 @@ impl<C: Cluster> Member<C> {
             self.cx.notify(|observer| observer.revoked(partition));
         }
         self.end_assignments(&assigned);
-        self.records.close_pools();
+        self.handlers.close_pools();
         let timeout =
             self.shutdown
                 .time_until_deadline(MIN_LEAVE_TIMEOUT, MAX_LEAVE_TIMEOUT, self.cx.now());
@@ -82,7 +82,7 @@ impl<C: Cluster> Member<C> {
             MAX_JOIN_TIMEOUT,
             now,
         ));
-        report.left_running = self.records.join_pools(&self.cx, deadline);
+        report.left_running = self.handlers.join_pools(&self.cx, deadline);
         match self.shutdown.take_error() {
             Some(reason) => Err(reason),
             None => Ok(report),
@@ -96,7 +96,7 @@ impl<C: Cluster> Member<C> {
             records: counters.completed,
             failed: counters.failed,
             commits: counters.commits,
-            running: self.records.processing_time(),
+            running: self.handlers.processing_time(),
             assigned: self.membership.time_since_first_assignment(now),
             fetched_bytes: self.cluster.fetched_bytes(),
             left_open: buffered,

@@ -30,12 +30,14 @@ mod causal;
 mod context;
 mod core_config;
 mod gate;
+mod handlers;
 mod health;
 mod inbox;
 mod leave;
 mod membership;
 mod partitions;
 mod rebalance;
+mod receive;
 mod records;
 mod responses;
 mod restarts;
@@ -56,11 +58,13 @@ use keyway_offsets::Offset;
 use self::causal::Causal;
 use self::context::Context;
 use self::gate::EngineCore;
+use self::handlers::Handlers;
 use self::health::{HealthMonitor, MemberView};
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
 use self::membership::Membership;
 use self::partitions::Partitions;
 pub(crate) use self::partitions::PauseTarget;
+use self::receive::PollState;
 use self::records::Records;
 use self::shutdown::{Shutdown, ShutdownPlan};
 use self::stages::Stages;
@@ -73,7 +77,7 @@ use crate::api::stream::DroppedBy;
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::config::limits::Change;
-use crate::kafka::{SourceEvent, TopicPartition};
+use crate::kafka::SourceEvent;
 use crate::status::snapshot::SharedStatus;
 
 /// One member of a consumer group on one cluster.
@@ -81,7 +85,9 @@ pub(crate) struct Member<C> {
     core: EngineCore,
     cluster: C,
     cx: Context,
+    poll_state: PollState,
     records: Records,
+    handlers: Handlers,
 
     inbox: Inbox,
     topics: Topics,
@@ -170,14 +176,14 @@ impl<C: Cluster> Member<C> {
                 Inbound::Resume(target) => self.set_paused(&target, false, now),
                 Inbound::Intervene(request) => {
                     request.serve(self.shutdown.is_in_progress(), now, |(action, record)| {
-                        self.records
+                        self.handlers
                             .intervene(&mut self.core, &mut self.cx, action, &record)
                     });
                 }
                 Inbound::InterveneInBulk(request) => {
                     request.serve(self.shutdown.is_in_progress(), now, |action| {
                         Ok(self
-                            .records
+                            .handlers
                             .intervene_in_bulk(&mut self.core, &mut self.cx, action))
                     });
                 }
@@ -225,54 +231,7 @@ impl<C: Cluster> Member<C> {
     /// Passes the workers' reports to the core. Returns the time at which the last report was read.
     fn drain_reports(&mut self) -> Timestamp {
         self.writes.apply_stream_acks(&mut self.core, &self.cx);
-        self.records.drain_reports(&mut self.core, &self.cx)
-    }
-
-    /// Waits for records, a wake-up or a deadline, and delivers the records to the core.
-    fn receive(&mut self) {
-        let wake_on_report = self.shutdown.is_in_progress()
-            || self.is_rebalancing()
-            || self.shutdown.has_record_limit()
-            || self.writes.has_ordered_stream();
-        let wake_at = self.causal.as_ref().map_or(Timestamp::NEVER, |causal| {
-            causal.wake_at(&self.core, self.cx.now())
-        });
-        let (core, cluster) = (&mut self.core, &mut self.cluster);
-        let mut batch = self.records.poll(
-            core,
-            cluster,
-            &self.cx,
-            &self.inbox,
-            wake_on_report,
-            wake_at,
-        );
-        self.stop_if_cluster_changed();
-        if !batch.is_empty() {
-            let now = self.drain_reports();
-            self.records.begin_delivery(now);
-            let mut polled = batch.drain(..);
-            while let Some((reason, record)) = self.records.deliver(
-                &mut self.core,
-                &mut self.cluster,
-                &mut self.cx,
-                &mut polled,
-                |tp: &TopicPartition| self.health.on_partition_read(tp),
-                now,
-            ) {
-                self.stop_with(reason, now);
-                self.records.rewind_to_failed(
-                    &mut self.core,
-                    &mut self.cluster,
-                    &self.cx,
-                    record,
-                    |tp: &TopicPartition| self.health.on_partition_read(tp),
-                    now,
-                );
-            }
-            self.release_early_records(now);
-            self.execute_actions(now);
-        }
-        self.records.recycle_batch(batch);
+        self.handlers.drain_reports(&mut self.core, &self.cx)
     }
 
     fn release_early_records(&mut self, now: Timestamp) {
@@ -302,10 +261,10 @@ impl<C: Cluster> Member<C> {
 
     /// Stops the member when the application drops a record stream, asks it to flush, and closes the streams when the member stops.
     fn poll_streams(&mut self, now: Timestamp) {
-        if !self.records.has_streams() {
+        if !self.handlers.has_streams() {
             return;
         }
-        match self.records.stream_dropped_by() {
+        match self.handlers.stream_dropped_by() {
             _ if self.cx.shared.is_stopping() => {}
             Some(DroppedBy::Application) => {
                 tracing::info!("the record stream was dropped: stopping the engine");
@@ -315,12 +274,12 @@ impl<C: Cluster> Member<C> {
             None => {}
         }
         if self.cx.shared.is_stopping() {
-            self.records.close_streams();
+            self.handlers.close_streams();
         } else if self.is_rebalancing() {
-            self.records.withdraw_cancelled_from_streams();
+            self.handlers.withdraw_cancelled_from_streams();
         }
         let is_leaving = self.membership.is_revoking() || self.shutdown.is_in_progress();
-        self.records.request_flush_of_streams(is_leaving);
+        self.handlers.request_flush_of_streams(is_leaving);
         self.writes
             .request_flush_if_blocked(&self.core, &self.cx, now);
     }
@@ -456,6 +415,7 @@ impl<C: Cluster> Member<C> {
             partitions: &self.partitions,
             causal: self.causal.as_ref(),
             records: &self.records,
+            handlers: &self.handlers,
             writes: &self.writes,
             overdue_acks: &overdue_acks,
             is_idle: self.is_idle(),
@@ -467,13 +427,13 @@ impl<C: Cluster> Member<C> {
 
     /// Finds handler calls that have run for too long, and adds extra workers to replace the stuck ones.
     fn detect_stuck_calls(&mut self, now: Timestamp) {
-        let mut scan = self.records.begin_call_scan();
-        for route in self.records.routes() {
-            if let Some(extra) = self.records.scan_calls(&mut scan, route, now) {
+        let mut scan = self.handlers.begin_call_scan();
+        for route in self.handlers.routes() {
+            if let Some(extra) = self.handlers.scan_calls(&mut scan, route, now) {
                 self.set_extra_workers(route, extra, now);
             }
         }
-        self.records.finish_call_scan(scan, &self.cx, now);
+        self.handlers.finish_call_scan(scan, &self.cx, now);
     }
 
     fn set_extra_workers(&mut self, route: RouteId, extra: u32, now: Timestamp) {
@@ -487,7 +447,7 @@ impl<C: Cluster> Member<C> {
     }
 
     fn collect_counters(&mut self, now: Timestamp) {
-        let latencies = self.records.take_handler_latencies();
+        let latencies = self.handlers.take_handler_latencies();
         self.health
             .collect_counters(&mut self.core, &self.cx, latencies, now);
     }

@@ -243,7 +243,7 @@ impl<C: Cluster> Member<C> {
 
     /// Stops the member if no handler can run again. A stop that was requested only ends sooner.
     pub(super) fn stop_if_runtime_lost(&mut self, now: Timestamp) {
-        if !self.cx.shared.is_stopping() && self.records.has_lost_runtime() {
+        if !self.cx.shared.is_stopping() && self.handlers.has_lost_runtime() {
             self.stop_with(StopReason::RuntimeShutDown, now);
         }
     }

@@ -7,9 +7,11 @@ use keyway_core::{Core, Leases};
 use super::causal::Causal;
 use super::context::Context;
 use super::core_config::{core_config, new_gate};
+use super::handlers::Handlers;
 use super::health::HealthMonitor;
 use super::membership::Membership;
 use super::partitions::Partitions;
+use super::receive::PollState;
 use super::records::Records;
 use super::shutdown::Shutdown;
 use super::slots::Slots;
@@ -59,7 +61,8 @@ impl<C: Cluster> Member<C> {
         let mut cx = Context::new(Slots::new(settings), shared, owned, observer);
         let config = core_config::<C>(settings, &pools, &cx, seed);
         let mut core = Core::with_config(config, leases, new_gate(settings), cx.now());
-        let records = Records::new(settings, &mut core, pools, reports, seed);
+        let records = Records::new(settings, &mut core, seed);
+        let handlers = Handlers::new(settings, pools, reports);
         let prepared = inbox.sender().replies(Inbound::Prepared);
         let partitions = Partitions::new(settings, prepared);
         let now = cx.now();
@@ -69,7 +72,9 @@ impl<C: Cluster> Member<C> {
             core,
             cluster,
             cx,
+            poll_state: PollState::default(),
             records,
+            handlers,
             writes: Writes::new(settings, inbox.sender().replies(Inbound::Stream)),
             inbox,
             topics: Topics::new(settings, refresh_schedule),

@@ -47,12 +47,12 @@ impl<C: Cluster> Member<C> {
 
     /// Runs one step of each route's inline workers. Returns false if none made progress.
     pub(crate) fn step_workers(&mut self) -> bool {
-        self.records.step_pools()
+        self.handlers.step_pools()
     }
 
     /// Returns the number of async handler calls in flight.
     pub(crate) fn async_calls_in_flight(&self) -> usize {
-        self.records.async_calls_in_flight()
+        self.handlers.async_calls_in_flight()
     }
 
     pub(crate) fn buffered_records(&self) -> usize {

@@ -57,6 +57,7 @@ use self::waits::WaitWatch;
 use super::causal::Causal;
 use super::context::Context;
 use super::gate::EngineCore;
+use super::handlers::Handlers;
 use super::membership::Membership;
 use super::partitions::Partitions;
 use super::records::Records;
@@ -120,6 +121,7 @@ pub(crate) struct MemberView<'a, C> {
     pub(crate) partitions: &'a Partitions,
     pub(crate) causal: Option<&'a Causal>,
     pub(crate) records: &'a Records,
+    pub(crate) handlers: &'a Handlers,
     pub(crate) writes: &'a Writes,
     pub(crate) overdue_acks: &'a [Trouble],
     pub(crate) is_idle: bool,
@@ -345,8 +347,8 @@ impl HealthMonitor {
         at_millis: i64,
         now: Timestamp,
     ) {
-        let stuck = view.records.calls().stuck_records();
-        let conflicts = view.records.conflicts();
+        let stuck = view.handlers.calls().stuck_records();
+        let conflicts = view.handlers.conflicts();
         let blocking = stuck
             .iter()
             .copied()
@@ -357,7 +359,7 @@ impl HealthMonitor {
                 .periodic_status(&mut self.lane_scan, &blocking, MAX_TROUBLES, now);
         let conflicting_keys = conflicts.add_failing_keys(&mut lanes, cx, now);
         let dispatched = core_status.running;
-        view.records.discount_queued(view.core, &mut core_status);
+        view.handlers.discount_queued(view.core, &mut core_status);
         let queued = dispatched - core_status.running;
         let builder = SnapshotBuilder {
             view,
@@ -465,7 +467,7 @@ impl HealthMonitor {
         {
             return None;
         }
-        let completed_at = view.records.last_completed_at().unwrap_or(Timestamp::ZERO);
+        let completed_at = view.handlers.last_completed_at().unwrap_or(Timestamp::ZERO);
         Some(now.since(self.active_at.max(completed_at)))
     }
 }

@@ -66,7 +66,7 @@ impl<C> SnapshotBuilder<'_, C> {
         if view.is_stopping {
             not_ready.push(NotReady::Stopping);
         }
-        let calls = view.records.calls();
+        let calls = view.handlers.calls();
         Health {
             alive: true,
             restart: None,

@@ -62,7 +62,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             suspects: route.suspects,
             tenants_in_trouble: route.tenants_in_trouble,
             batch_limit: self.view.core.batch_limit(route.route, self.now),
-            calls: self.view.records.calls().count_on_route(route.route),
+            calls: self.view.handlers.calls().count_on_route(route.route),
         }
     }
 
@@ -74,7 +74,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
         let now = self.now;
         let partition = self.cx.slots.partition(part.slot);
         let lanes = &mut lane_snapshot.partitions[part.slot.index()];
-        let running = self.view.records.calls().offsets_in_slot(part.slot);
+        let running = self.view.handlers.calls().offsets_in_slot(part.slot);
         let fetched_end = self.view.cluster.log_end(partition);
         let (committed, log_end) = (
             part.committed.map(Offset::get),
@@ -151,7 +151,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
 
     fn member_status(&self, core: keyway_core::Status, lane_snapshot: &mut LaneSnapshot) -> Status {
         let Self { view, cx, now, .. } = *self;
-        let calls = view.records.calls();
+        let calls = view.handlers.calls();
         let counters = core.counters;
         let letters_out: usize = core.partitions.iter().map(|part| part.letters_out).sum();
         let letters_waiting: usize = core

@@ -113,8 +113,7 @@ impl Delivery {
 
 impl Records {
     /// Call once per poll, before [`Records::deliver`].
-    pub(crate) fn begin_delivery(&mut self, now: Timestamp) {
-        self.progress.on_received(now);
+    pub(crate) fn begin_delivery(&mut self) {
         self.delivery.rewound.clear();
     }
 

@@ -42,7 +42,7 @@ type Assignment = (PartitionSlot, Epoch);
 
 /// The records of all partitions that are queued because they may have arrived before their causes.
 #[derive(Default)]
-pub(super) struct EarlyRecords {
+pub(crate) struct EarlyRecords {
     /// The queue of each assignment. Empty queues are removed.
     queues: BTreeMap<Assignment, Queue>,
     /// The total size of all queues.
@@ -76,7 +76,7 @@ impl EarlyRecords {
 
     /// Returns true if polling should wait: the queued records would fill half of the free buffer capacity, and running
     /// records may unblock some of them.
-    pub(super) fn is_full(&self, core: &EngineCore) -> bool {
+    pub(crate) fn is_full(&self, core: &EngineCore) -> bool {
         let (_, running) = core.load();
         running > 0 && self.bytes > core.bytes_until_full() / 2
     }
@@ -88,7 +88,7 @@ impl EarlyRecords {
     }
 
     /// Returns the earliest deadline of a queued record.
-    pub(super) fn deadline(&self) -> Timestamp {
+    pub(crate) fn deadline(&self) -> Timestamp {
         let heads = self
             .queues
             .values()

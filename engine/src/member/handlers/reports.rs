@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keyway_core::{Durations, PartitionSlot, Timestamp};
 
-use super::Records;
+use super::Handlers;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::workers::{Results, Timings, WorkerPool};
@@ -20,23 +20,11 @@ pub(super) struct ProcessingStats {
 }
 
 impl ProcessingStats {
-    pub(super) fn on_received(&mut self, now: Timestamp) {
-        self.first_received_at.get_or_insert(now);
-    }
-
     /// Updates the total number of completed records.
     fn set_completed(&mut self, records: u64, now: Timestamp) {
         if records != self.completed {
             self.completed = records;
             self.last_completed_at = Some(now);
-        }
-    }
-
-    /// Returns the time from the first record received to the last record completed.
-    fn processing_time(&self) -> Duration {
-        match (self.first_received_at, self.last_completed_at) {
-            (Some(first), Some(last)) => last.since(first),
-            _ => Duration::ZERO,
         }
     }
 
@@ -49,15 +37,13 @@ impl ProcessingStats {
             self.latencies[index].add(timing.mean(), timing.calls.into());
         }
     }
-
-    fn take_latencies(&mut self) -> impl Iterator<Item = (PartitionSlot, Durations)> {
-        let by_slot = (0..).map(PartitionSlot).zip(&mut self.latencies);
-        let non_empty = by_slot.filter(|(_, latencies)| latencies.count() > 0);
-        non_empty.map(|(slot, latencies)| (slot, std::mem::take(latencies)))
-    }
 }
 
-impl Records {
+impl Handlers {
+    pub(crate) fn on_received(&mut self, now: Timestamp) {
+        self.stats.first_received_at.get_or_insert(now);
+    }
+
     /// Passes the workers' reports to the core. Returns the time at which the last report was read.
     pub(crate) fn drain_reports(&mut self, core: &mut EngineCore, cx: &Context) -> Timestamp {
         self.pools.iter().for_each(WorkerPool::flush_results);
@@ -68,7 +54,7 @@ impl Records {
             self.conflicts.on_report(&results.report, cx, now);
             self.apply_results(core, results, now);
         }
-        self.progress.set_completed(core.counters().completed, now);
+        self.stats.set_completed(core.counters().completed, now);
         now
     }
 
@@ -78,7 +64,7 @@ impl Records {
             report,
             timings,
         } = results;
-        self.progress.record_timings(&timings);
+        self.stats.record_timings(&timings);
         self.reports.recycle_timings(timings);
         let spent = core.reported(report, done, now);
         self.reports.recycle(spent);
@@ -88,15 +74,20 @@ impl Records {
     pub(crate) fn take_handler_latencies(
         &mut self,
     ) -> impl Iterator<Item = (PartitionSlot, Durations)> {
-        self.progress.take_latencies()
+        let by_slot = (0..).map(PartitionSlot).zip(&mut self.stats.latencies);
+        let non_empty = by_slot.filter(|(_, latencies)| latencies.count() > 0);
+        non_empty.map(|(slot, latencies)| (slot, std::mem::take(latencies)))
     }
 
     /// Returns the time from the first record received to the last record completed.
     pub(crate) fn processing_time(&self) -> Duration {
-        self.progress.processing_time()
+        match (self.stats.first_received_at, self.stats.last_completed_at) {
+            (Some(first), Some(last)) => last.since(first),
+            _ => Duration::ZERO,
+        }
     }
 
     pub(crate) fn last_completed_at(&self) -> Option<Timestamp> {
-        self.progress.last_completed_at
+        self.stats.last_completed_at
     }
 }

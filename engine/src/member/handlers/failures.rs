@@ -6,7 +6,7 @@ use keyway_core::{CircuitState, GivenUp, PartitionSlot, TaskRef};
 use keyway_offsets::Offset;
 use keyway_rider::StateFault;
 
-use super::Records;
+use super::Handlers;
 use crate::api::context::RecordId;
 use crate::api::errors::stop::StopReason;
 use crate::api::record::{Message, Record};
@@ -18,7 +18,7 @@ use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::status::intervention::{Action, BulkAction, Intervention, InterventionError, Reply};
 
-impl Records {
+impl Handlers {
     /// Executes an operator's request to retry or give up on a failing record.
     pub(crate) fn intervene(
         &mut self,
