@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use keyway_core::{CommitReason, Timestamp};
 
-use super::MIN_POLL_INTERVAL;
+use super::polls::MIN_POLL_INTERVAL;
 use crate::config::resolved::Settings;
 use crate::member::gate::EngineCore;
 

@@ -15,6 +15,8 @@ pub(crate) type RestoredCommits = Vec<(TopicPartition, CommitOrder)>;
 
 #[derive(Default)]
 pub(super) struct BlockedRestores {
+    /// The id of the latest start offset request that needs the group's commits.
+    pub(super) last_requested_id: u64,
     /// The id of the latest start offset request for which the group's commits have been read.
     last_served_id: u64,
     /// Those commits.

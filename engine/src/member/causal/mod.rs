@@ -13,6 +13,7 @@ mod acceleration;
 mod backlog;
 mod blocked;
 mod peers;
+mod polls;
 mod start;
 mod status;
 mod topic_lists;
@@ -21,15 +22,17 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_causal::{CausalGate, Channel, Reading, TopicId};
+use keyway_causal::{CausalGate, Channel, TopicId};
 use keyway_core::{CommitFinished, PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::descriptor::{GatedTopics, fingerprint};
 
 use self::acceleration::Acceleration;
-use self::backlog::Backlogs;
 use self::blocked::BlockedRestores;
 use self::peers::Peers;
+use self::polls::CommitPolls;
+use self::start::Joins;
+use self::status::Stats;
 use self::topic_lists::TopicLists;
 use super::context::Context;
 use super::gate::EngineCore;
@@ -47,16 +50,6 @@ use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{ClientError, DeniedWhat, TopicPartition};
 use crate::status::snapshot::Trouble;
 
-/// The initial interval for polling other members' commits while records wait for them: half the default commit interval.
-/// A backlog gets [a shorter one](acceleration).
-///
-/// Any change in a polled commit resets the interval to this value, even if it releases no record yet. Otherwise a
-/// causal chain through several members would cost a second per link.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The max poll interval. The interval doubles up to this value while no commit changes.
-const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The delay before a failed request for the group's commits is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -64,52 +57,31 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// broker.
 const UNKNOWN_TOPIC_THRESHOLD: u32 = 2;
 
-/// The delay before re-reading a committed offset that appears to have moved backwards. It is long enough for all
-/// earlier requests to have finished.
-const RECHECK_DELAY: Duration = Duration::from_secs(60);
-
 /// The state of causal delivery's requests to the cluster.
 pub(crate) struct Causal {
     subscription: Arc<Subscription>,
-    /// The id of the latest start offset request that needs the group's commits.
-    group_needed_for: u64,
+    scope: Scope,
     /// When to request the group's commits again, after an unusable response or a change of topics.
     retry_group_at: Option<Timestamp>,
     blocked_restores: BlockedRestores,
-    /// True while a request for other members' commits is in flight.
-    is_polling: bool,
-    next_poll_at: Timestamp,
-    poll_interval: Duration,
-    /// True if other members' commits have advanced since the last poll.
-    has_advanced: bool,
-    backlogs: Backlogs,
-    acceleration: Acceleration,
-    /// Since when the polls of a wait have shown no progress.
-    stalled_since: Option<Timestamp>,
-    /// Since when some committed offset appears to have moved backwards.
-    regressed_since: Option<Timestamp>,
-    /// How many times the assigned partitions were restarted because another partition missed its final commit.
-    restart_count: u64,
-    /// The number of consecutive "unknown topic" responses, by topic.
-    unknown_topic_counts: HashMap<String, u32>,
-    /// The number of records scanned so far to rebuild the causal frontier.
-    scanned_records: Option<u64>,
-    /// When each held record was first seen waiting.
-    held_since: HashMap<(PartitionSlot, Offset), Timestamp>,
-    budget_warned_at: Option<Timestamp>,
-    /// The error of the latest request, if it failed.
-    last_error: Option<ClientError>,
-    scope: Scope,
     /// What this member's state descriptors say, once it has read the group's commits.
     gated: Option<GatedTopics>,
-    /// The subscribed topics whose deletion is confirmed.
-    deleted_topics: Vec<TopicId>,
-    /// Of the partitions that were joining when the group's commits were last read.
-    delivered: DeliveredPast,
-    /// True if a partition without a commit is read from its log start.
-    starts_at_earliest: bool,
+    /// The error of the latest request, if it failed.
+    last_error: Option<ClientError>,
+    polls: CommitPolls,
     peers: Peers,
+    joins: Joins,
+    deletions: Deletions,
     topic_lists: TopicLists,
+    stats: Stats,
+}
+
+#[derive(Default)]
+struct Deletions {
+    /// The number of consecutive "unknown topic" responses, by topic.
+    unknown_counts: HashMap<String, u32>,
+    /// The subscribed topics whose deletion is confirmed.
+    confirmed: Vec<TopicId>,
 }
 
 /// The effect of a response on the rest of the member.
@@ -126,35 +98,27 @@ impl Causal {
     /// Returns `None` without causal delivery.
     pub(super) fn of(settings: &Settings) -> Option<Self> {
         let causal = &settings.causal.as_ref()?.causal;
+        let mut polls = CommitPolls::default();
+        polls.acceleration = Acceleration::new(settings);
         Some(Self {
             subscription: Arc::clone(&settings.subscription),
-            group_needed_for: 0,
-            retry_group_at: None,
-            blocked_restores: BlockedRestores::default(),
-            is_polling: false,
-            next_poll_at: Timestamp::default(),
-            poll_interval: Duration::ZERO,
-            has_advanced: false,
-            backlogs: Backlogs::default(),
-            acceleration: Acceleration::new(settings),
-            stalled_since: None,
-            regressed_since: None,
-            restart_count: 0,
-            unknown_topic_counts: HashMap::new(),
-            scanned_records: None,
-            held_since: HashMap::new(),
-            budget_warned_at: None,
-            last_error: None,
             scope: Scope {
                 is_copartitioned: causal.is_copartitioned,
                 follows_lineage: causal.follows_lineage,
             },
+            retry_group_at: None,
+            blocked_restores: BlockedRestores::default(),
             gated: None,
-            deleted_topics: Vec::new(),
-            delivered: DeliveredPast::default(),
-            starts_at_earliest: settings.start == StartAt::Earliest,
+            last_error: None,
+            polls,
             peers: Peers::default(),
+            joins: Joins {
+                delivered: DeliveredPast::default(),
+                starts_at_earliest: settings.start == StartAt::Earliest,
+            },
+            deletions: Deletions::default(),
             topic_lists: TopicLists::default(),
+            stats: Stats::default(),
         })
     }
 
@@ -171,14 +135,14 @@ impl Causal {
         stored: Option<&GatedTopics>,
         now: Timestamp,
     ) {
-        self.backlogs.on_assigned(slot, log_end, now);
+        self.polls.backlogs.on_assigned(slot, log_end, now);
         if self.gated.is_some() && self.gated.as_ref() != stored {
             core.rewrite_rider(slot);
         }
     }
 
     pub(super) fn on_commit_sent(&mut self, now: Timestamp) {
-        self.acceleration.on_commit_sent(now);
+        self.polls.acceleration.on_commit_sent(now);
     }
 
     /// Counts a commit's bytes towards the rate limit of early commits.
@@ -190,7 +154,7 @@ impl Causal {
     ) {
         let parts = finished.partitions.iter();
         let bytes = parts.map(|part| cx.owned.metadata_bytes(part.slot));
-        self.acceleration.on_commit_response(bytes, now);
+        self.polls.acceleration.on_commit_response(bytes, now);
     }
 
     /// Moves the topic lists, and schedules a comparison with the members that get these partitions.
@@ -220,7 +184,7 @@ impl Causal {
         core: &EngineCore,
         cluster: &mut impl Cluster,
     ) {
-        (self.group_needed_for, self.retry_group_at) = (job, None);
+        (self.blocked_restores.last_requested_id, self.retry_group_at) = (job, None);
         self.request_group(Some(job), core, cluster);
     }
 
@@ -239,7 +203,7 @@ impl Causal {
                 .iter()
                 .filter_map(|topic| gate.topic_id(topic))
                 .collect(),
-            deleted_ids: self.deleted_topics.clone(),
+            deleted_ids: self.deletions.confirmed.clone(),
             writer: writer
                 .or(self.gated.as_ref().map(|it| it.writer))
                 .unwrap_or_default(),
@@ -321,9 +285,9 @@ impl Causal {
                         .assigned()
                         .for_each(|(slot, _)| core.rewrite_rider(slot));
                 }
-                self.delivered = metadata.changes.delivered;
+                self.joins.delivered = metadata.changes.delivered;
                 self.last_error = None;
-                self.scanned_records = None;
+                self.stats.scanned_records = None;
                 self.topic_lists.on_group_read();
                 self.place_topic_lists(core, cx);
                 return CausalUpdate::GroupRead { unblocked };
@@ -339,28 +303,14 @@ impl Causal {
                 );
                 self.retry_group(error, now);
             }
-            CausalResponse::Scanned(records) => self.scanned_records = Some(records),
+            CausalResponse::Scanned(records) => self.stats.scanned_records = Some(records),
             CausalResponse::Committed {
                 offsets,
                 maps,
                 reading,
                 failure,
             } => {
-                self.is_polling = false;
-                if let Some(gate) = core.gate_mut().as_causal_mut() {
-                    for (channel, committed) in offsets {
-                        self.has_advanced |= gate.foreign_committed(channel, committed, reading);
-                    }
-                    for (channel, map) in maps {
-                        self.has_advanced |= gate.foreign_map(channel, map);
-                    }
-                }
-                if self.has_advanced {
-                    self.acceleration.on_progress();
-                    // The next poll was scheduled before this response, with the backed-off interval.
-                    let next_poll_at = now.after(self.min_poll_interval(now));
-                    self.next_poll_at = self.next_poll_at.min(next_poll_at);
-                }
+                self.polls.on_response(core, offsets, maps, reading, now);
                 self.last_error = failure;
                 core.poll_gate(now);
             }
@@ -391,19 +341,19 @@ impl Causal {
         let needs_poll = core.gate().as_causal().is_some_and(|gate| {
             gate.suspects().next().is_some() || !gate.foreign_waited_for().is_empty()
         });
-        let next_poll_at = needs_poll.then_some(self.next_poll_at);
+        let next_poll_at = needs_poll.then_some(self.polls.next_poll_at);
         self.retry_group_at
             .into_iter()
             .chain(next_poll_at)
             .chain(self.peers.check_at)
-            .chain(self.acceleration.commit_deadline(core, now))
+            .chain(self.polls.acceleration.commit_deadline(core, now))
     }
 
     /// Returns when the loop has to wake for a poll that may be needed, or an early commit. Cheaper than [`Self::deadlines`].
     pub(super) fn wake_at(&self, core: &EngineCore, now: Timestamp) -> Timestamp {
         let has_waiting = core.gate().as_causal().is_some_and(CausalGate::has_waiting);
-        let poll_at = (has_waiting && !self.is_polling).then_some(self.next_poll_at);
-        let commit_at = self.acceleration.commit_deadline(core, now);
+        let poll_at = (has_waiting && !self.polls.is_polling).then_some(self.polls.next_poll_at);
+        let commit_at = self.polls.acceleration.commit_deadline(core, now);
         let deadlines = poll_at.into_iter().chain(commit_at);
         deadlines.min().unwrap_or(Timestamp::NEVER)
     }
@@ -420,9 +370,9 @@ impl Causal {
     ) {
         self.send_due_requests(core, cluster, slots, now);
         if is_leaving {
-            self.acceleration.end();
+            self.polls.acceleration.end();
         }
-        self.acceleration.commit_if_due(core, now);
+        self.polls.acceleration.commit_if_due(core, now);
     }
 
     fn send_due_requests(
@@ -436,7 +386,7 @@ impl Causal {
             return;
         };
         if self.retry_group_at.is_some_and(|at| now >= at) {
-            self.read_group_for(self.group_needed_for, core, cluster);
+            self.read_group_for(self.blocked_restores.last_requested_id, core, cluster);
         }
         if self.gated.is_some() && slots.assigned().next().is_some() {
             let generation = || cluster.member().map(|member| member.generation);
@@ -445,92 +395,7 @@ impl Causal {
         if self.peers.take_due_check(now) {
             self.request_group(None, core, cluster);
         }
-        if self.is_polling || now < self.next_poll_at {
-            return;
-        }
-        let regressed: Vec<Channel> = gate.suspects().collect();
-        let awaited = gate.foreign_waited_for();
-        // A member that has records to start is limited by its handlers, and not by the other members.
-        if !awaited.is_empty() && !core.has_ready_records() {
-            self.check_backlogs(core, gate, cluster, slots, now);
-        }
-        self.next_poll_at = now.after(self.min_poll_interval(now));
-        let has_advanced = std::mem::take(&mut self.has_advanced);
-        self.regressed_since = (!regressed.is_empty()).then(|| self.regressed_since.unwrap_or(now));
-        if self
-            .regressed_since
-            .is_some_and(|since| now.since(since) >= RECHECK_DELAY)
-        {
-            self.regressed_since = None;
-            return self.request_commits(gate, cluster, regressed, Reading::Again, now);
-        }
-        // An offset that appears to have decreased is polled until it has recovered: it may come from a former coordinator.
-        let awaited = BTreeSet::from_iter(awaited.into_iter().chain(regressed));
-        let stalled_since = self.stalled_since.take().filter(|_| !has_advanced);
-        if awaited.is_empty() {
-            self.poll_interval = MIN_POLL_INTERVAL;
-            return;
-        }
-        self.stalled_since = stalled_since.or(Some(now));
-        self.poll_interval = match self.acceleration.poll_interval(self.stalled_for(now), now) {
-            Some(shortened) => shortened,
-            None if has_advanced => MIN_POLL_INTERVAL,
-            None => (self.poll_interval * 2).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
-        };
-        self.request_commits(gate, cluster, awaited, Reading::First, now);
-    }
-
-    fn check_backlogs(
-        &mut self,
-        core: &EngineCore,
-        gate: &CausalGate,
-        cluster: &impl Cluster,
-        slots: &Slots,
-        now: Timestamp,
-    ) {
-        let log_end = |slot| {
-            let fetched = cluster.log_end(slots.partition(slot)).and_then(Offset::new);
-            core.position(slot).max(fetched.unwrap_or(Offset::ZERO))
-        };
-        if self.backlogs.check(gate.waiting_heads(), log_end, now) {
-            self.acceleration.on_backlog_advanced(now);
-        }
-    }
-
-    fn min_poll_interval(&self, now: Timestamp) -> Duration {
-        let shortened = self.acceleration.poll_interval(Duration::ZERO, now);
-        shortened.unwrap_or(MIN_POLL_INTERVAL)
-    }
-
-    fn stalled_for(&self, now: Timestamp) -> Duration {
-        self.stalled_since
-            .map_or(Duration::ZERO, |since| now.since(since))
-    }
-
-    fn request_commits(
-        &mut self,
-        gate: &CausalGate,
-        cluster: &mut impl Cluster,
-        channels: impl IntoIterator<Item = Channel>,
-        reading: Reading,
-        now: Timestamp,
-    ) {
-        let named = channels.into_iter().filter_map(|channel| {
-            let topic: Arc<str> = gate.topic_name(channel.topic())?.into();
-            let partition = i32::try_from(channel.partition()).ok()?;
-            Some((channel, TopicPartition { topic, partition }))
-        });
-        let channels: Vec<_> = named.collect();
-        if channels.is_empty() {
-            return;
-        }
-        self.is_polling = true;
-        self.next_poll_at = now.after(self.poll_interval.max(self.min_poll_interval(now)));
-        cluster.causal_query(CausalQuery::Committed {
-            channels,
-            reading,
-            stalled_for: self.stalled_for(now),
-        });
+        self.polls.poll(core, gate, cluster, slots, now);
     }
 
     /// Logs and counts a restart of the assigned partitions after another partition missed its final commit.
@@ -540,7 +405,7 @@ impl Causal {
             runbook = runbook::CAUSAL_DELIVERY,
             "another partition was revoked or restarted without its final commit: restarting these partitions from their committed offsets"
         );
-        self.restart_count += 1;
+        self.stats.restart_count += 1;
     }
 
     /// Treats a topic as deleted after two consecutive "unknown topic" responses, and releases the records that wait for it.
@@ -563,10 +428,14 @@ impl Causal {
                 })
             );
             if !is_unknown {
-                self.unknown_topic_counts.remove(topic);
+                self.deletions.unknown_counts.remove(topic);
                 continue;
             }
-            let count = self.unknown_topic_counts.entry(topic.clone()).or_default();
+            let count = self
+                .deletions
+                .unknown_counts
+                .entry(topic.clone())
+                .or_default();
             *count += 1;
             if let (UNKNOWN_TOPIC_THRESHOLD, Some(id)) = (*count, gate.topic_id(topic)) {
                 tracing::warn!(
@@ -576,7 +445,7 @@ impl Causal {
                     "the topic was deleted: releasing the records that wait for it"
                 );
                 gate.topic_deleted(id);
-                self.deleted_topics.push(id);
+                self.deletions.confirmed.push(id);
                 self.retry_group_at = Some(now);
             }
         }

@@ -11,11 +11,19 @@ use keyway_core::Restored;
 use super::Causal;
 use crate::api::errors::stop::StopReason;
 use crate::base::runbook;
-use crate::cluster::causal::delivered::Delivered;
+use crate::cluster::causal::delivered::{Delivered, DeliveredPast};
 use crate::cluster::jobs::causal::GroupSnapshot;
 use crate::cluster::jobs::restore::ResolvedStart;
 use crate::kafka::TopicPartition;
 use crate::member::gate::EngineCore;
+
+/// What decides the start of partitions that join the group.
+pub(super) struct Joins {
+    /// Of the partitions that were joining when the group's commits were last read.
+    pub(super) delivered: DeliveredPast,
+    /// True if a partition without a commit is read from its log start.
+    pub(super) starts_at_earliest: bool,
+}
 
 impl Causal {
     /// Stops this member if another one would stop for a joining partition. Otherwise the topic's other partitions would get commits,
@@ -27,9 +35,11 @@ impl Causal {
         let commits = BTreeMap::from_iter(group.subscribed_commits());
         let mut rejected = Causes::default();
         for (&channel, &delivered) in &group.changes.delivered {
-            let runs_late = commits.get(&channel).map_or(self.starts_at_earliest, |it| {
-                it.committed < delivered.position().next()
-            });
+            let runs_late = commits
+                .get(&channel)
+                .map_or(self.joins.starts_at_earliest, |it| {
+                    it.committed < delivered.position().next()
+                });
             if let Some(partition) = group.name_of(channel).filter(|_| runs_late) {
                 warn_if_inexact(&partition, channel, delivered);
                 rejected.merge(channel, delivered.position());
@@ -45,7 +55,7 @@ impl Causal {
         partition: &TopicPartition,
     ) -> Option<(Channel, Delivered)> {
         let channel = Channel::from_kafka(gate.topic_id(&partition.topic)?, partition.partition)?;
-        Some((channel, *self.delivered.get(&channel)?))
+        Some((channel, *self.joins.delivered.get(&channel)?))
     }
 
     /// Checks that retention has deleted no unread records, which may be the causes of records that are still to come. Those that

@@ -1,9 +1,11 @@
 //! The status of causal delivery, and a warning when it nears its size budgets.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use keyway_causal::{Blocker, CausalGate};
-use keyway_core::Timestamp;
+use keyway_core::{PartitionSlot, Timestamp};
+use keyway_offsets::Offset;
 
 use super::Causal;
 use crate::api::causal_status::{CausalStatus, Cause, HeldHead};
@@ -14,6 +16,17 @@ use crate::member::slots::Slots;
 /// The min interval between warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
+#[derive(Default)]
+pub(super) struct Stats {
+    /// How many times the assigned partitions were restarted because another partition missed its final commit.
+    pub(super) restart_count: u64,
+    /// The number of records scanned so far to rebuild the causal frontier.
+    pub(super) scanned_records: Option<u64>,
+    /// When each held record was first seen waiting.
+    held_since: HashMap<(PartitionSlot, Offset), Timestamp>,
+    budget_warned_at: Option<Timestamp>,
+}
+
 impl Causal {
     /// Returns the status of causal delivery.
     pub(crate) fn status(
@@ -23,7 +36,7 @@ impl Causal {
         now: Timestamp,
     ) -> CausalStatus {
         let status = gate.status();
-        let since = &mut self.held_since;
+        let since = &mut self.stats.held_since;
         since.retain(|head, _| {
             status
                 .heads
@@ -52,7 +65,7 @@ impl Causal {
             longest_hold: heads.iter().map(|head| head.waits_for).max(),
             heads,
             held_total: status.counters.held,
-            accelerated: self.acceleration.is_active(now),
+            accelerated: self.polls.acceleration.is_active(now),
             frontier_channels: status.frontier_channels,
             stamp_bytes: status.stamp_bytes,
             causes_budget: gate.config().causes_budget,
@@ -60,8 +73,8 @@ impl Causal {
             shard_budget: gate.config().shard_budget,
             stamps: status.counters.stamps,
             sends_refused: status.sends_refused.map(|why| why.to_string()),
-            demotions: self.restart_count,
-            rebuilding: self.scanned_records,
+            demotions: self.stats.restart_count,
+            rebuilding: self.stats.scanned_records,
             lineage_fallbacks: gate.lineage_fallbacks(),
             failure: self.last_error.clone(),
         };
@@ -76,8 +89,8 @@ impl Causal {
         let is_near = near(status.stamp_bytes, status.causes_budget)
             || near(status.shard_bytes, status.shard_budget);
         let is_due = |at: Timestamp| now.since(at) >= WARN_INTERVAL;
-        if is_near && self.budget_warned_at.is_none_or(is_due) {
-            self.budget_warned_at = Some(now);
+        if is_near && self.stats.budget_warned_at.is_none_or(is_due) {
+            self.stats.budget_warned_at = Some(now);
             tracing::warn!(
                 channels = status.frontier_channels,
                 stamp_bytes = status.stamp_bytes,
