@@ -88,28 +88,40 @@ pub(crate) struct HealthMonitor {
     latched: LatchedErrors,
     /// The client's last transient error and its time, except for "all brokers down".
     last_transient_error: Option<(ClientError, Timestamp)>,
-    circuits: CircuitLog,
-    history: History,
-    lag_trends: LagTrends,
+
     lane_scan: LaneScan,
     fetch_states: FetchStates,
-    fetches: FetchWatch,
+
     restart: RestartWatch,
     retention: RetentionWatch,
+    trends: Trends,
+    detectors: Detectors,
+    published_at: Timestamp,
+    /// When the member was last busy, for computing its idle time.
+    active_at: Timestamp,
+}
+
+/// What earlier snapshots contribute to the next.
+struct Trends {
+    history: History,
+    lag: LagTrends,
+    waits: WaitWatch,
+    started_at: Timestamp,
+    was_ready: bool,
+}
+
+/// Each of these finds, explains or logs one kind of problem in a snapshot.
+struct Detectors {
+    circuits: CircuitLog,
+    fetches: FetchWatch,
     deferral: DeferralExplainer,
     batch_limits: BatchLimitLog,
     incidents: Incidents,
     unhandled_shares: UnhandledShares,
     crashes: Crashes,
     outages: Outages,
-    waits: WaitWatch,
     troubles: TroubleFinder,
     ongoing: OngoingIssues,
-    started_at: Timestamp,
-    published_at: Timestamp,
-    /// When the member was last busy, for computing its idle time.
-    active_at: Timestamp,
-    was_ready: bool,
 }
 
 /// Read-only access to the rest of the member, for a status snapshot.
@@ -138,36 +150,39 @@ impl HealthMonitor {
                 metrics.topics.topic_entry(topic, route, Timestamp::NEVER);
             }
         }
+        let fetch_bytes = fetch_bytes(&settings.client.client);
         Self {
             shared_status,
             metrics,
             latched: LatchedErrors::default(),
             last_transient_error: None,
-            circuits: CircuitLog::default(),
-            history: History::default(),
-            lag_trends: LagTrends::default(),
+
             lane_scan: LaneScan::default(),
             fetch_states: FetchStates::default(),
-            fetches: FetchWatch::new(
-                fetch_bytes(&settings.client.client),
-                settings.fetch_sizing.budget,
-                now,
-            ),
+
             restart: RestartWatch::new(),
             retention: RetentionWatch::default(),
-            deferral: DeferralExplainer::new(settings.deferrals()),
-            batch_limits: BatchLimitLog::default(),
-            incidents: Incidents::default(),
-            unhandled_shares: UnhandledShares::default(),
-            crashes: Crashes::default(),
-            outages: Outages::default(),
-            waits: WaitWatch::new(settings),
-            troubles: TroubleFinder::new(settings.commit.interval),
-            ongoing: OngoingIssues::default(),
-            started_at: now,
+            trends: Trends {
+                history: History::default(),
+                lag: LagTrends::default(),
+                waits: WaitWatch::new(settings),
+                started_at: now,
+                was_ready: false,
+            },
+            detectors: Detectors {
+                circuits: CircuitLog::default(),
+                fetches: FetchWatch::new(fetch_bytes, settings.fetch_sizing.budget, now),
+                deferral: DeferralExplainer::new(settings.deferrals()),
+                batch_limits: BatchLimitLog::default(),
+                incidents: Incidents::default(),
+                unhandled_shares: UnhandledShares::default(),
+                crashes: Crashes::default(),
+                outages: Outages::default(),
+                troubles: TroubleFinder::new(settings.commit.interval),
+                ongoing: OngoingIssues::default(),
+            },
             published_at: Timestamp::default(),
             active_at: Timestamp::default(),
-            was_ready: false,
         }
     }
 
@@ -264,8 +279,10 @@ impl HealthMonitor {
         state: CircuitState,
         now: Timestamp,
     ) {
-        self.circuits.log(&cx.slots, writes, route, state, now);
-        self.circuits.record_event(cx, route, state, now);
+        self.detectors
+            .circuits
+            .log(&cx.slots, writes, route, state, now);
+        self.detectors.circuits.record_event(cx, route, state, now);
     }
 }
 
@@ -320,7 +337,7 @@ impl HealthMonitor {
         let topic_and_route = |slot| (&cx.slots.partition(slot).topic, cx.slots.route(slot));
         for (slot, counters) in core.take_partition_stats() {
             let (topic, route) = topic_and_route(slot);
-            self.unhandled_shares.add(topic, &counters, now);
+            self.detectors.unhandled_shares.add(topic, &counters, now);
             self.metrics
                 .topics
                 .topic_entry(topic, route, now)
@@ -334,7 +351,7 @@ impl HealthMonitor {
                 .topic_entry(topic, route, now)
                 .calls
                 .merge(&latencies);
-            self.history.record_call_durations(&latencies);
+            self.trends.history.record_call_durations(&latencies);
         }
     }
 
@@ -381,34 +398,47 @@ impl HealthMonitor {
             .update(&mut status, &cx.slots, &fetch_stats, now);
         status.idle_for = self.idle_for(view, &status, now);
         status.health.restart = self.restart.check();
-        self.waits.reclassify_gathered(&status, &mut lanes, now);
-        self.add_sample(&mut status, &lanes, queued, now);
-        self.fetches.check(fetch_stats, &mut status, cx, now);
-        let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));
+        let (trends, detectors) = (&mut self.trends, &mut self.detectors);
+        trends.waits.reclassify_gathered(&status, &mut lanes, now);
+        trends.add_sample(&mut status, &lanes, queued, now);
+        detectors.fetches.check(fetch_stats, &mut status, cx, now);
+        let mut of_topics = lag::troubles(&trends.lag, &status, now.since(trends.started_at));
         of_topics.extend(conflicting_keys);
         of_topics.extend_from_slice(view.overdue_acks);
         of_topics.extend(self.fetch_states.troubles(&status, now));
         of_topics.extend(view.membership.unowned_troubles(now));
         of_topics.extend(view.causal.and_then(|causal| causal.trouble(now)));
-        of_topics.extend(self.unhandled_shares.troubles(&cx.slots, view.writes, now));
-        of_topics.extend(self.outages.troubles(&status, &lanes, now));
+        of_topics.extend(
+            detectors
+                .unhandled_shares
+                .troubles(&cx.slots, view.writes, now),
+        );
+        of_topics.extend(detectors.outages.troubles(&status, &lanes, now));
         of_topics.extend(self.retention.check(&mut status, &lanes, cx, now));
-        of_topics.extend(self.circuits.flapping(&status, now));
-        of_topics.extend(self.crashes.troubles(view.core, &cx.slots, now));
+        of_topics.extend(detectors.circuits.flapping(&status, now));
+        of_topics.extend(detectors.crashes.troubles(view.core, &cx.slots, now));
         of_topics.extend(status.tenants.iter().filter_map(tenants::trouble));
         of_topics.extend(self.shared_status.reported_troubles(now));
-        self.deferral.explain(&mut status, &self.retention);
-        self.batch_limits.update(&status.routes);
-        of_topics.extend(self.incidents.troubles(cx.take_incidents(), now));
-        self.troubles
-            .fill_troubles(&mut status, &cx.slots, view.writes, &lanes, of_topics, now);
-        self.ongoing.track_troubles(cx, &status, now);
-        self.ongoing.track_not_ready(&status.health.not_ready, now);
+        detectors.deferral.explain(&mut status, &self.retention);
+        detectors.batch_limits.update(&status.routes);
+        of_topics.extend(detectors.incidents.troubles(cx.take_incidents(), now));
+        detectors.troubles.fill_troubles(
+            &mut status,
+            &cx.slots,
+            view.writes,
+            &lanes,
+            of_topics,
+            now,
+        );
+        detectors.ongoing.track_troubles(cx, &status, now);
+        detectors
+            .ongoing
+            .track_not_ready(&status.health.not_ready, now);
         for event in cx.take_events() {
-            self.history.record_event(event);
+            trends.history.record_event(event);
         }
-        status.history = self.history.clone();
-        self.ongoing.track_stall(&status, now);
+        status.history = trends.history.clone();
+        detectors.ongoing.track_stall(&status, now);
         self.metrics
             .publish(&self.shared_status, &status, &view.core.counters(), now);
         metrics::series(metrics::FETCHED_BYTES, &[]).raise_counter_to(view.cluster.fetched_bytes());
@@ -420,27 +450,6 @@ impl HealthMonitor {
     /// Removes the metric series that would be wrong after the member has exited.
     pub(crate) fn remove_stale_metrics(&mut self) {
         self.metrics.publish_end(&self.shared_status);
-    }
-
-    /// Adds a snapshot to the history, and fills in the fields that depend on earlier snapshots.
-    fn add_sample(
-        &mut self,
-        status: &mut Status,
-        lanes: &LaneSnapshot,
-        queued: usize,
-        now: Timestamp,
-    ) {
-        // A circuit breaker only opens after records have run, so the member was ready, perhaps between two snapshots.
-        let mut reasons = status.health.not_ready.iter();
-        self.was_ready |= reasons.all(|reason| matches!(reason, NotReady::CircuitOpen { .. }));
-        (status.was_ready, status.started) = (self.was_ready, self.started_at);
-        let is_sampled = self.history.record_sample(Sample::of(status, now));
-        let throughput = self.history.throughput();
-        self.waits.update(status, lanes, queued, throughput, now);
-        if is_sampled {
-            lag::add_sample(&mut self.lag_trends, status, now.since(self.started_at));
-        }
-        status.trend = self.lag_trends.total();
     }
 
     /// Returns for how long the member has been idle and caught up. Receiving no records is not enough, because fetches
@@ -469,5 +478,28 @@ impl HealthMonitor {
         }
         let completed_at = view.handlers.last_completed_at().unwrap_or(Timestamp::ZERO);
         Some(now.since(self.active_at.max(completed_at)))
+    }
+}
+
+impl Trends {
+    /// Adds a snapshot to the history, and fills in the fields that depend on earlier snapshots.
+    fn add_sample(
+        &mut self,
+        status: &mut Status,
+        lanes: &LaneSnapshot,
+        queued: usize,
+        now: Timestamp,
+    ) {
+        // A circuit breaker only opens after records have run, so the member was ready, perhaps between two snapshots.
+        let mut reasons = status.health.not_ready.iter();
+        self.was_ready |= reasons.all(|reason| matches!(reason, NotReady::CircuitOpen { .. }));
+        (status.was_ready, status.started) = (self.was_ready, self.started_at);
+        let is_sampled = self.history.record_sample(Sample::of(status, now));
+        let throughput = self.history.throughput();
+        self.waits.update(status, lanes, queued, throughput, now);
+        if is_sampled {
+            lag::add_sample(&mut self.lag, status, now.since(self.started_at));
+        }
+        status.trend = self.lag.total();
     }
 }
