@@ -16,6 +16,7 @@ pub(crate) mod origin;
 pub(crate) mod outcome;
 pub(crate) mod output;
 pub(crate) mod record;
+pub(crate) mod resource_pool;
 pub(crate) mod rider;
 mod seen_cancellations;
 pub(crate) mod stream;

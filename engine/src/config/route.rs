@@ -4,7 +4,6 @@ mod factory;
 mod keyed;
 mod overload;
 mod plan;
-mod resource_pool;
 mod with;
 
 use std::fmt;

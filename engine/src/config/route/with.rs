@@ -4,11 +4,11 @@ use std::future::Future;
 use std::sync::Arc;
 
 use super::Route;
-use super::resource_pool::ResourcePool;
 use crate::api::bounds::{BatchHandlerResult, HandlerResult};
 use crate::api::failure::Failure;
 use crate::api::handler::Handler;
 use crate::api::record::Record;
+use crate::api::resource_pool::ResourcePool;
 
 impl Route {
     /// Makes a route for an async function that gets a clone of `state` with each record: an `Arc`, a client or a pool. See

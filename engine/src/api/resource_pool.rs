@@ -28,9 +28,9 @@ use std::time::Duration;
 
 use keyway_core::{PartitionSlot, Timestamp};
 
-use crate::api::failure::Failure;
-use crate::api::outcome::{BatchOutcome, Outcome};
-use crate::api::record::Record;
+use super::failure::Failure;
+use super::outcome::{BatchOutcome, Outcome};
+use super::record::Record;
 use crate::base::clock::Clock;
 
 /// A value is failing from this many consecutive failures on.
@@ -39,13 +39,13 @@ const FAILING_STREAK: u32 = 3;
 /// How often a waiting call checks for its cancellation, and for the end of an ejection.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) type Init<S> = Arc<dyn Fn() -> Result<S, Failure> + Send + Sync>;
+pub(crate) type Init<S> = Arc<dyn Fn() -> Result<S, Failure> + Send + Sync>;
 
 /// A record's partition and offset.
 type Position = (PartitionSlot, i64);
 
 /// The values of one route in one member.
-pub(super) struct ResourcePool<S> {
+pub(crate) struct ResourcePool<S> {
     init: Init<S>,
     state: Mutex<State<S>>,
     returned: Condvar,
@@ -137,7 +137,7 @@ impl Evidence {
 }
 
 impl<S> ResourcePool<S> {
-    pub(super) fn new(init: Init<S>) -> Self {
+    pub(crate) fn new(init: Init<S>) -> Self {
         let state = State {
             healthy: Vec::new(),
             failed: VecDeque::new(),
@@ -158,7 +158,7 @@ impl<S> ResourcePool<S> {
         }
     }
 
-    pub(super) fn call(&self, record: &Record, handler: impl FnOnce(&mut S) -> Outcome) -> Outcome {
+    pub(crate) fn call(&self, record: &Record, handler: impl FnOnce(&mut S) -> Outcome) -> Outcome {
         let mut entry = match self.take(std::slice::from_ref(record), record.clock()) {
             Ok(entry) => entry,
             Err(outcome) => return outcome,
@@ -169,7 +169,7 @@ impl<S> ResourcePool<S> {
         outcome
     }
 
-    pub(super) fn call_batch(
+    pub(crate) fn call_batch(
         &self,
         records: Vec<Record>,
         handler: impl FnOnce(&mut S, Vec<Record>) -> BatchOutcome,
