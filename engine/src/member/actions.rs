@@ -119,7 +119,6 @@ impl<C: Cluster> Member<C> {
         }
         self.handlers.flush_pools(&self.core);
         self.writes.flush(&mut self.cluster);
-
         self.execute_batched(batched, now);
     }
 

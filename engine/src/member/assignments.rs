@@ -106,7 +106,6 @@ impl<C: Cluster> Member<C> {
             causal.begin_assignment(core, slot, log_end, stored.gated.as_ref(), now);
         }
         let fold = self.stages.begin_assignment(core, slot, stored.fold, fold);
-
         let committed = continued.restored.committed.map(|offset| offset.get());
         cx.notify(|observer| observer.restored(partition, committed));
         cx.notify(|observer| observer.assigned(partition));
@@ -128,20 +127,13 @@ impl<C: Cluster> Member<C> {
             if self.shutdown.is_in_progress() || self.cx.shared.is_assignment_over(slot, epoch) {
                 return Ok(());
             }
-            match (
-                self.partitions.preparations().take_unchecked(slot),
-                prepared.seek_to,
-            ) {
+            let unchecked = self.partitions.preparations().take_unchecked(slot);
+            match (unchecked, prepared.seek_to) {
                 (Some(found), Some(offset)) => {
-                    prepared.assignment.1 = self.partitions.seek(
-                        &mut self.core,
-                        &mut self.cx,
-                        (slot, epoch),
-                        (found, offset),
-                        now,
-                    );
-                    self.membership.begin_assignment(&mut self.core, slot);
-                    self.topics.report_known_ids(&mut self.core, &self.cx);
+                    let (core, cx, to) = (&mut self.core, &mut self.cx, (found, offset));
+                    prepared.assignment.1 = self.partitions.seek(core, cx, (slot, epoch), to, now);
+                    self.membership.begin_assignment(core, slot);
+                    self.topics.report_known_ids(core, cx);
                     // Before the next poll: a record or an EOF from the old position would turn unread offsets into gaps.
                     let tp = self.cx.slots.partition(slot).clone();
                     warn_on_error(self.cluster.seek(&[Start {

@@ -10,19 +10,10 @@
 //!
 //! The loop never blocks on a broker or a handler. The cluster's threads wait for brokers and respond through the inbox.
 //!
-//! The state is split among four components, each a type with private fields in its own folder:
-//!
-//! | component | owns |
-//! |---|---|
-//! | [`Partitions`] | the subscription, rebalances, start offsets, assignments, the membership lease |
-//! | [`Records`] | polling, delivery to the core, the worker pools and their reports |
-//! | [`Writes`] | commits, transactions, outputs and dead letters |
-//! | [`HealthMonitor`] | client errors, readiness, the status snapshot and metrics |
-//!
-//! The components' methods borrow the core, the cluster and the [`Context`] as needed. [`Partitions`], [`Records`] and
-//! [`Writes`] don't depend on each other, and [`HealthMonitor`] only reads them. [`Member`] coordinates any operation
-//! that involves several components, using their return values. Only [`Member`] executes the core's actions or starts
-//! a shutdown, because both can affect every component.
+//! The state is split among components, each a type with private fields in its own folder. `CONTRIBUTING.md` lists them.
+//! Their methods borrow the core, the cluster and the [`Context`] as needed. They don't know each other, except that
+//! [`HealthMonitor`] reads the others. The files beside this one are methods of [`Member`], which sequences any operation that
+//! involves several. Only it executes the core's actions or starts a shutdown, because both can affect every component.
 
 mod actions;
 mod assignments;
@@ -88,7 +79,6 @@ pub(crate) struct Member<C> {
     poll_state: PollState,
     records: Records,
     handlers: Handlers,
-
     inbox: Inbox,
     topics: Topics,
     membership: Membership,
@@ -236,25 +226,16 @@ impl<C: Cluster> Member<C> {
 
     fn release_early_records(&mut self, now: Timestamp) {
         let is_stopping = self.shutdown.is_in_progress();
-        self.records.release_early(
-            &mut self.core,
-            &mut self.cluster,
-            &self.cx,
-            is_stopping,
-            now,
-        );
+        let (core, cluster) = (&mut self.core, &mut self.cluster);
+        self.records
+            .release_early(core, cluster, &self.cx, is_stopping, now);
     }
 
     fn poll_causal(&mut self, now: Timestamp) {
         let is_leaving = self.shutdown.is_in_progress() || self.is_rebalancing();
         if let Some(causal) = &mut self.causal {
-            causal.poll(
-                &mut self.core,
-                &mut self.cluster,
-                &self.cx.slots,
-                is_leaving,
-                now,
-            );
+            let (core, cluster) = (&mut self.core, &mut self.cluster);
+            causal.poll(core, cluster, &self.cx.slots, is_leaving, now);
         }
         self.stop_if_gate_failed(now);
     }
@@ -382,13 +363,9 @@ impl<C: Cluster> Member<C> {
             self.health.query_logs(&mut self.cluster, &self.cx, now);
             let is_rebalancing = self.is_rebalancing();
             let subscribed = self.topics.subscriber().subscribed();
-            self.membership.audit_if_due(
-                &self.core,
-                &mut self.cluster,
-                subscribed,
-                is_rebalancing,
-                now,
-            );
+            let (core, cluster) = (&self.core, &mut self.cluster);
+            self.membership
+                .audit_if_due(core, cluster, subscribed, is_rebalancing, now);
         }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);

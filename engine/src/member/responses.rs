@@ -9,7 +9,7 @@ use crate::api::errors::stop::StopReason;
 use crate::cluster::jobs::causal::CausalResponse;
 use crate::cluster::jobs::commits::Transacted;
 use crate::cluster::jobs::restore::PRE_JOIN_ID;
-use crate::cluster::jobs::topics::{EndOffsets, TopicIdsFetched, TopicsListed};
+use crate::cluster::jobs::topics::{AuditResult, EndOffsets, TopicIdsFetched, TopicsListed};
 use crate::cluster::metadata::encoder::log_format_change;
 use crate::cluster::{Cluster, Defect, Response};
 use crate::kafka::{ClientError, OutputEnds, TopicPartition};
@@ -68,24 +68,7 @@ impl<C: Cluster> Member<C> {
             }
             Response::LogEndsFetched(ends) => self.on_log_ends(ends, now),
             Response::Audited(..) if self.shutdown.is_in_progress() => {}
-            Response::Audited(round, result) => {
-                let is_rebalancing = self.is_rebalancing();
-                if self
-                    .membership
-                    .accept_empty_assignment(round, &result, is_rebalancing, now)
-                {
-                    self.health.on_assignment(&[]);
-                }
-                if self.membership.on_audit(
-                    &mut self.cluster,
-                    &self.cx,
-                    (round, result),
-                    is_rebalancing,
-                    now,
-                ) {
-                    self.topics.resubscribe(&mut self.cluster, now);
-                }
-            }
+            Response::Audited(round, result) => self.on_audit((round, result), now),
             Response::Written(reply) => {
                 self.writes
                     .on_writer_reply(&mut self.core, &self.cx, reply, now);
@@ -133,7 +116,6 @@ impl<C: Cluster> Member<C> {
         if let Some(causal) = &mut self.causal {
             causal.check_topic_lists(&mut self.core, &self.cx, finished);
         }
-
         self.partitions
             .report_omissions(&mut self.core, &mut self.cx, now);
         let hook_error = self.writes.notify_stored(&self.cx, finished, ends).err();
@@ -148,7 +130,6 @@ impl<C: Cluster> Member<C> {
         if let Some(causal) = &mut self.causal {
             causal.on_commit_response(&self.cx, finished, now);
         }
-
         self.notify_stored(finished, &OutputEnds::new(), now);
         self.partitions
             .end_supplied_riders(&mut self.core, &self.cx, finished, false, now);
@@ -164,19 +145,15 @@ impl<C: Cluster> Member<C> {
     }
 
     fn on_transaction_response(&mut self, mut response: Transacted, now: Timestamp) {
+        let finished = &response.end.finished;
         self.writes
-            .end_commit_span(&self.cx, &response.end.finished, &response.end.staged);
-        self.health.on_commit_finished(&response.end.finished);
+            .end_commit_span(&self.cx, finished, &response.end.staged);
+        self.health.on_commit_finished(finished);
         self.stages
-            .advance_changelogs(&self.cx, &response.end.finished, &response.ends);
-        self.notify_stored(&response.end.finished, &response.ends, now);
-        self.partitions.end_supplied_riders(
-            &mut self.core,
-            &self.cx,
-            &response.end.finished,
-            true,
-            now,
-        );
+            .advance_changelogs(&self.cx, finished, &response.ends);
+        self.notify_stored(finished, &response.ends, now);
+        self.partitions
+            .end_supplied_riders(&mut self.core, &self.cx, finished, true, now);
         self.writes
             .on_transaction_finished(&self.cx, &mut response, now);
         if !response.got_no_response {
@@ -230,9 +207,19 @@ impl<C: Cluster> Member<C> {
         if let Some(causal) = &mut self.causal {
             causal.detect_deleted_topics(&mut self.core, response, now);
         }
-
         self.restart_partitions(&recreated, true, now);
         self.topics.report_known_ids(&mut self.core, &self.cx);
+    }
+
+    fn on_audit(&mut self, audit: (u64, AuditResult), now: Timestamp) {
+        let is_rebalancing = self.is_rebalancing();
+        let (membership, cluster) = (&mut self.membership, &mut self.cluster);
+        if membership.accept_empty_assignment(audit.0, &audit.1, is_rebalancing, now) {
+            self.health.on_assignment(&[]);
+        }
+        if membership.on_audit(cluster, &self.cx, audit, is_rebalancing, now) {
+            self.topics.resubscribe(cluster, now);
+        }
     }
 
     fn on_log_ends(&mut self, ends: Vec<(TopicPartition, EndOffsets)>, now: Timestamp) {

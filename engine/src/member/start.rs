@@ -82,7 +82,6 @@ impl<C: Cluster> Member<C> {
             partitions,
             causal: Causal::of(settings),
             stages: Stages::new(settings),
-
             health,
             shutdown: Shutdown::new(settings),
         };

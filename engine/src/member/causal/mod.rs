@@ -27,7 +27,6 @@ use keyway_core::{CommitFinished, PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::descriptor::{GatedTopics, fingerprint};
 
-use self::acceleration::Acceleration;
 use self::blocked::BlockedRestores;
 use self::peers::Peers;
 use self::polls::CommitPolls;
@@ -98,8 +97,7 @@ impl Causal {
     /// Returns `None` without causal delivery.
     pub(super) fn of(settings: &Settings) -> Option<Self> {
         let causal = &settings.causal.as_ref()?.causal;
-        let mut polls = CommitPolls::default();
-        polls.acceleration = Acceleration::new(settings);
+
         Some(Self {
             subscription: Arc::clone(&settings.subscription),
             scope: Scope {
@@ -110,7 +108,7 @@ impl Causal {
             blocked_restores: BlockedRestores::default(),
             gated: None,
             last_error: None,
-            polls,
+            polls: CommitPolls::new(settings),
             peers: Peers::default(),
             joins: Joins {
                 delivered: DeliveredPast::default(),

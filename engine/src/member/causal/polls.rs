@@ -12,6 +12,7 @@ use super::acceleration::Acceleration;
 use super::backlog::Backlogs;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::causal::CausalQuery;
+use crate::config::resolved::Settings;
 use crate::kafka::TopicPartition;
 use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
@@ -47,6 +48,13 @@ pub(super) struct CommitPolls {
 }
 
 impl CommitPolls {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self {
+            acceleration: Acceleration::new(settings),
+            ..Self::default()
+        }
+    }
+
     /// Sends a poll if one is due.
     pub(super) fn poll(
         &mut self,

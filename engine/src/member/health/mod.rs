@@ -88,10 +88,8 @@ pub(crate) struct HealthMonitor {
     latched: LatchedErrors,
     /// The client's last transient error and its time, except for "all brokers down".
     last_transient_error: Option<(ClientError, Timestamp)>,
-
     lane_scan: LaneScan,
     fetch_states: FetchStates,
-
     restart: RestartWatch,
     retention: RetentionWatch,
     trends: Trends,
@@ -156,10 +154,8 @@ impl HealthMonitor {
             metrics,
             latched: LatchedErrors::default(),
             last_transient_error: None,
-
             lane_scan: LaneScan::default(),
             fetch_states: FetchStates::default(),
-
             restart: RestartWatch::new(),
             retention: RetentionWatch::default(),
             trends: Trends {

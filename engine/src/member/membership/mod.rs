@@ -117,7 +117,6 @@ impl Membership {
         tracing::info!(?partitions, "partitions are assigned");
         record_rebalance(cx, "assigned", partitions);
         self.eager_pause.end(now);
-
         self.audit.on_rebalance(now);
     }
 

@@ -82,7 +82,6 @@ impl Partitions {
             found.restored.rider.clone(),
             found.stored.clone(),
         );
-
         let partition = cx.slots.partition(slot);
         cx.shared
             .topic_ids()
@@ -125,7 +124,6 @@ impl Partitions {
         let epoch = core.assigned_with(slot, start, now);
         cx.shared.seek_epochs().insert(slot, prepared, epoch);
         self.register_epoch(core, cx, (slot, epoch), &found, now);
-
         core.pause_by_user(slot);
         epoch
     }

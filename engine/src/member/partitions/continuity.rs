@@ -26,7 +26,6 @@ impl Partitions {
     /// Passes the application's rider to its hooks, which may reject it.
     pub(crate) fn continue_state(
         &self,
-
         cx: &mut Context,
         slot: PartitionSlot,
         found: &ResolvedStart,
@@ -34,7 +33,6 @@ impl Partitions {
         rider: Rider,
     ) -> Result<Continued, StopReason> {
         let partition = cx.slots.partition(slot);
-
         let assigned = Assigned {
             partition: partition.clone(),
             offset: restored.committed.unwrap_or(restored.start).get(),

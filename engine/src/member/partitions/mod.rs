@@ -14,7 +14,6 @@ mod restores;
 mod retention;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Progress;
@@ -34,44 +33,34 @@ use crate::api::rider::RiderSettings;
 use crate::base::replies::Replies;
 use crate::cluster::metadata::encoder::Omission;
 use crate::config::resolved::{OffsetResets, Settings};
-use crate::kafka::{ClientError, TopicPartition};
+use crate::kafka::TopicPartition;
 use crate::status::health::NotReady;
 
 /// The assigned partitions, from the request for their start offsets until their assignments end.
 pub(crate) struct Partitions {
     restores: Restores,
-
     out_of_range: OutOfRangeMaps,
     resets: OffsetResets,
-
     pauses: Pauses,
     preparations: Preparations,
-
     riders: RiderSettings,
-
     omissions_warned_at: BTreeMap<Omission, Timestamp>,
-
     /// True if assignments get fencing tokens. False for a static member: its restart does not bump the group's generation,
     /// so the token would not increase.
     has_fences: bool,
 }
 
 impl Partitions {
-    ///  `prepared` receives the results of the `prepare` hook.
+    /// `prepared` receives the results of the `prepare` hook.
     pub(crate) fn new(settings: &Settings, prepared: Replies<Prepared>) -> Self {
         Self {
             restores: Restores::default(),
-
             out_of_range: OutOfRangeMaps::default(),
             resets: settings.resets,
-
             pauses: Pauses::default(),
             preparations: Preparations::new(settings.hooks.clone(), prepared),
-
             riders: settings.riders.clone(),
-
             omissions_warned_at: BTreeMap::new(),
-
             has_fences: settings.client.client.get("group.instance.id").is_none(),
         }
     }
@@ -134,15 +123,6 @@ impl Partitions {
     /// Returns the progress of each partition that the application is preparing.
     pub(crate) fn preparing(&self, cx: &Context, now: Timestamp) -> Vec<Preparing> {
         self.preparations.progress(&cx.slots, now)
-    }
-
-    /// Returns the longest time that an assigned partition has waited for its start offset.
-    pub(crate) fn restoring_for(&self, now: Timestamp) -> Option<Duration> {
-        self.restores.longest_wait(now)
-    }
-
-    pub(crate) fn restore_error(&self) -> Option<&ClientError> {
-        self.restores.last_error()
     }
 
     /// Returns the reason for not being ready while the application prepares partitions.

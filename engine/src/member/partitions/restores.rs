@@ -113,17 +113,6 @@ impl Restores {
         self.pending_assign.iter().chain(&self.deferred)
     }
 
-    pub(super) fn longest_wait(&self, now: Timestamp) -> Option<Duration> {
-        let since = self.all_restores().map(|restore| restore.since).min();
-        since.map(|since| now.since(since))
-    }
-
-    /// Returns the error of a restore whose latest request failed.
-    pub(super) fn last_error(&self) -> Option<&ClientError> {
-        self.all_restores()
-            .find_map(|restore| restore.last_error.as_ref())
-    }
-
     /// Removes a partition from the deferred restores, and cancels a restore that becomes empty.
     pub(super) fn remove_deferred(&mut self, slot: PartitionSlot) {
         for restore in &mut self.deferred {
@@ -178,6 +167,18 @@ impl Partitions {
         restores
             .flat_map(|restore| without_slots(&restore.partitions))
             .collect()
+    }
+
+    /// Returns the longest time that an assigned partition has waited for its start offset.
+    pub(crate) fn restoring_for(&self, now: Timestamp) -> Option<Duration> {
+        let since = self.restores.all_restores().map(|it| it.since).min()?;
+        Some(now.since(since))
+    }
+
+    /// Returns the error of a restore whose latest request failed.
+    pub(crate) fn restore_error(&self) -> Option<&ClientError> {
+        let mut restores = self.restores.all_restores();
+        restores.find_map(|restore| restore.last_error.as_ref())
     }
 
     /// Requests the start offsets of newly assigned partitions. Returns the request's id.
@@ -269,7 +270,6 @@ impl Partitions {
             epoch_bound: None,
         }));
         warn_on_error(cluster.assign(&starts));
-
         if !deferred.is_empty() {
             tracing::warn!(
                 partitions = ?deferred,

@@ -89,13 +89,11 @@ impl Partitions {
     /// If there are any, and `auto.offset.reset` is `error`.
     pub(crate) fn report_deleted(
         &mut self,
-
         cx: &mut Context,
         slot: PartitionSlot,
         found: &ResolvedStart,
     ) -> Result<(), StopReason> {
         let (newer, restored) = (self.out_of_range.remove(slot), &found.restored);
-
         // Without a commit, either the topic was recreated or the group has not chosen its start offset yet.
         let Some(committed) = restored.committed else {
             return Ok(());

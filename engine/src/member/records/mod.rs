@@ -43,7 +43,6 @@ use crate::config::resolved::Settings;
 pub(crate) struct Records {
     rate_limits: RateLimits,
     group_share: GroupShare,
-
     lanes: LaneAssigner,
     /// `None` unless the group is co-partitioned.
     partitioners: Option<PartitionerCheck>,
@@ -58,12 +57,10 @@ impl Records {
     pub(crate) fn new(settings: &Settings, core: &mut EngineCore, seed: u64) -> Self {
         let rate_limits = RateLimits::new(settings, seed);
         rate_limits.apply_to(core);
-
         let causal = settings.causal.as_ref();
         Self {
             rate_limits,
             group_share: GroupShare::new(settings.group_rate.is_some()),
-
             lanes: LaneAssigner::new(settings, seed),
             partitioners: causal
                 .is_some_and(|settings| settings.causal.is_copartitioned)

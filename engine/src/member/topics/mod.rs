@@ -68,9 +68,8 @@ impl Topics {
     /// Requests the existing topics and committed offsets. Only the first call has an effect.
     pub(crate) fn request_initial_metadata(&mut self, cluster: &mut impl Cluster) {
         if !std::mem::replace(&mut self.initial_metadata.is_requested, true) {
-            cluster.restore(RestoreJob::PreJoin(Arc::clone(
-                self.subscriber.subscription(),
-            )));
+            let subscription = Arc::clone(self.subscriber.subscription());
+            cluster.restore(RestoreJob::PreJoin(subscription));
         }
     }
 
