@@ -40,16 +40,24 @@ pub enum Action<P> {
     Pause(PartitionSlot),
     /// Resume fetching a partition.
     Resume(PartitionSlot),
-    /// Begin a barrier for the merged topic with this index, unless one is in flight. Respond with `upstream_caught_up`.
-    BeginBarrier(usize),
+    /// Begin a barrier for a merged topic, unless one is in flight. Respond with `upstream_caught_up`.
+    BeginBarrier {
+        /// The index among the merged topics.
+        topic: usize,
+    },
     /// Report that a merge no longer waits for this partition.
     MergeTimedOut(MergePlace),
     /// Report that a record's state update has failed, so that its partition's commits carry no more state.
     StateLost(PartitionSlot, Offset, StateFault),
     /// Report that a record is skipped after its last attempt, or shed (with attempt 0). It precedes the record's commit.
     Skipped(TaskRef, P),
-    /// Report that a record is on hold. The flag is true if it only lacks a dead-letter topic.
-    OnHold(TaskRef, bool),
+    /// Report that a record is on hold.
+    OnHold {
+        /// The record.
+        at: TaskRef,
+        /// True if it only lacks a dead-letter topic.
+        without_topic: bool,
+    },
     /// Report that a route's circuit breaker has changed its state.
     Circuit(RouteId, CircuitState),
     /// Report a step of the crash guard. It precedes its commit, so that the log explains the next crash.

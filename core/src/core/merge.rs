@@ -24,7 +24,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn next_merge_action(&mut self) -> Option<Action<P>> {
         let mut merges = self.routes.iter_mut().filter_map(Route::merge_mut);
         merges.find_map(|merge| {
-            let barrier = merge.barrier_requests.pop_first().map(Action::BeginBarrier);
+            let barrier = merge.barrier_requests.pop_first();
+            let barrier = barrier.map(|topic| Action::BeginBarrier { topic });
             barrier.or_else(|| merge.timeouts.pop_front().map(Action::MergeTimedOut))
         })
     }

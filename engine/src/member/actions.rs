@@ -73,7 +73,7 @@ impl<C: Cluster> Member<C> {
                         now,
                     );
                 }
-                Action::BeginBarrier(topic) => {
+                Action::BeginBarrier { topic } => {
                     self.stages
                         .begin_barrier(&mut self.cluster, &self.cx, topic, now);
                 }
@@ -100,7 +100,7 @@ impl<C: Cluster> Member<C> {
                     self.health
                         .on_circuit_change(&mut self.cx, &self.writes, route, state, now);
                 }
-                Action::OnHold(at, without_topic) => {
+                Action::OnHold { at, without_topic } => {
                     handlers::log_on_hold(&self.cx, &at, self.core.failed_key(&at), without_topic);
                 }
                 Action::Skipped(at, payload) => {

@@ -123,7 +123,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             Action::Resume(slot) => Command::Resume(slot),
             Action::StateLost(slot, offset, fault) => Command::StateLost { slot, offset, fault },
             Action::Skipped(at, payload) => Command::PassedOver { at, payload },
-            Action::OnHold(at, without_topic) => Command::OnHold { at, without_topic },
+            Action::OnHold { at, without_topic } => Command::OnHold { at, without_topic },
             Action::Circuit(route, state) => Command::Circuit { route, state },
             Action::Stop(cause) => Command::Stop(cause),
             // `Command` can't gain variants, so released programs don't get what it lacks.

@@ -37,11 +37,11 @@ pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
             | Action::Retire(..)
             | Action::StateLost(..)
             | Action::Skipped(..)
-            | Action::OnHold(..)
+            | Action::OnHold { .. }
             | Action::Circuit(..)
             | Action::WriteDeadLetter(_)
             | Action::KeepAlive(_)
-            | Action::BeginBarrier(_)
+            | Action::BeginBarrier { .. }
             | Action::MergeTimedOut(_)
             | Action::Crash(_)
             | Action::CommitOverflow(_)

@@ -379,10 +379,10 @@ impl Bench {
                 | Action::Resume(_)
                 | Action::StateLost(..)
                 | Action::Skipped(..)
-                | Action::OnHold(..)
+                | Action::OnHold { .. }
                 | Action::Circuit(..)
                 | Action::KeepAlive(_)
-                | Action::BeginBarrier(_)
+                | Action::BeginBarrier { .. }
                 | Action::MergeTimedOut(_)
                 | Action::Crash(_)
                 | Action::CommitOverflow(_)

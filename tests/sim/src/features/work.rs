@@ -51,11 +51,13 @@ impl World {
                 Action::Circuit(_, state) => {
                     self.member.fairness.is_probing = state != CircuitState::Closed;
                 }
-                Action::OnHold(at, _) => self.member.assignment(at.slot).on_hold.push(at.offset),
+                Action::OnHold { at, .. } => {
+                    self.member.assignment(at.slot).on_hold.push(at.offset)
+                }
                 // The main simulator covers these.
                 other @ (Action::Retire(..)
                 | Action::KeepAlive(_)
-                | Action::BeginBarrier(_)
+                | Action::BeginBarrier { .. }
                 | Action::MergeTimedOut(_)
                 | Action::StateLost(..)
                 | Action::Stop(_)

@@ -61,7 +61,7 @@ pub(super) fn execute_actions(world: &mut World, index: usize) -> Check {
                 })?;
                 world.coverage.hit(Event::Resumed);
             }
-            Action::OnHold(..) => {}
+            Action::OnHold { .. } => {}
             Action::Skipped(at, payload) => {
                 ensure(payload.offset == at.offset.get(), "dispatch", || {
                     format!("{at:?} is skipped with the payload of another record")
@@ -77,7 +77,7 @@ pub(super) fn execute_actions(world: &mut World, index: usize) -> Check {
                 stops = true;
             }
             // The rider state accepts every update, no member has a ledger, and no merge has upstream stages.
-            other @ (Action::StateLost(..) | Action::Crash(_) | Action::BeginBarrier(_)) => {
+            other @ (Action::StateLost(..) | Action::Crash(_) | Action::BeginBarrier { .. }) => {
                 return ensure(false, "commands", || format!("{other:?} is unexpected"));
             }
         }
