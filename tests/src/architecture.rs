@@ -142,9 +142,33 @@ fn collect_imports(tokens: &[TokenTree], depth: usize, names: &mut BTreeSet<Stri
     }
 }
 
+/// Returns true if a path has the segment `child` directly below `parent`.
+fn names_path(tokens: &[TokenTree], parent: &str, child: &str) -> bool {
+    (0..tokens.len()).any(|index| match &tokens[index..] {
+        [TokenTree::Group(group), ..] => names_path(&without_tests(group.stream()), parent, child),
+        [first, colon, _, next, ..] if is_ident(first, parent) && is_punct(colon, ':') => {
+            let list = match next {
+                TokenTree::Group(list) => Vec::from_iter(list.stream()),
+                name => vec![name.clone()],
+            };
+            let mut paths = list.split(|token| is_punct(token, ','));
+            paths.any(|path| path.first().is_some_and(|name| is_ident(name, child)))
+        }
+        _ => false,
+    })
+}
+
 /// Reads the non-test sources of the crate in this folder of the workspace.
 fn sources(folder: &str) -> Vec<Source> {
     sources_below(&format!("{folder}/src"), str::to_owned)
+}
+
+/// Reads the non-test sources in the `folder` of a top-level `module`, as if that were a crate of its own.
+fn sources_of(folder: &str, module: &str) -> Vec<Source> {
+    sources_below(folder, |text| {
+        text.replace("crate::", "other::")
+            .replace(&format!("other::{module}::"), "crate::")
+    })
 }
 
 /// Reads the non-test sources below this folder of the workspace, each after a `change` to its text.
@@ -222,6 +246,72 @@ fn engine_imports_point_down() {
 }
 
 #[test]
+fn member_and_test_kit_know_only_the_cluster_trait() {
+    for folder in ["engine/src/member", "engine/src/testing"] {
+        for source in sources_below(folder, str::to_owned) {
+            assert!(
+                !names_path(&source.tokens, "cluster", "kafka"),
+                "{folder}: {:?} imports `cluster::kafka`: move the item to `cluster/jobs/`, or beside it",
+                source.module
+            );
+        }
+    }
+}
+
+#[test]
+fn member_components_do_not_know_each_other() {
+    const COMPONENTS: [&str; 9] = [
+        "causal",
+        "handlers",
+        "health",
+        "membership",
+        "partitions",
+        "records",
+        "stages",
+        "topics",
+        "writes",
+    ];
+    for source in sources_of("engine/src/member", "member") {
+        let is_component = |name: &&String| COMPONENTS.contains(&name.as_str());
+        // The health monitor reads the others.
+        let Some(own) = source
+            .module
+            .first()
+            .filter(|own| is_component(own) && *own != "health")
+        else {
+            continue;
+        };
+        let imports = source.imports();
+        let other = imports
+            .iter()
+            .find(|name| (is_component(name) || *name == "Member") && *name != own);
+        assert_eq!(
+            other, None,
+            "{:?}: let `Member` pass the value in",
+            source.module
+        );
+    }
+}
+
+#[test]
+fn nested_paths_are_found_in_every_spelling() {
+    for (text, expected) in [
+        ("use crate::cluster::kafka::KafkaCluster;", true),
+        ("use crate::cluster::{Cluster, kafka::writer};", true),
+        ("use crate::{cluster::{self, kafka}};", true),
+        ("fn f() { super::cluster::kafka::start(); }", true),
+        ("use crate::{cluster::Cluster, kafka::Start};", false),
+    ] {
+        let source = Source::parse(Path::new("mod.rs"), text);
+        assert_eq!(
+            names_path(&source.tokens, "cluster", "kafka"),
+            expected,
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn cli_imports_point_down() {
     assert_eq!(violations(&sources("cli"), CLI), [""; 0], "{ADVICE}");
 }
@@ -234,12 +324,7 @@ fn core_imports_point_down() {
 #[test]
 fn core_layers_have_no_cycles() {
     for layer in CORE.concat() {
-        // Treat the layer as a crate of its own.
-        let as_root = |text: &str| {
-            text.replace("crate::", "other::")
-                .replace(&format!("other::{layer}::"), "crate::")
-        };
-        let sources = sources_below(&format!("core/src/{layer}"), as_root);
+        let sources = sources_of(&format!("core/src/{layer}"), layer);
         assert_eq!(cyclic_modules(&sources), [""; 0], "{layer}: {ADVICE}");
     }
 }
