@@ -1,7 +1,7 @@
 //! Keyway's sans-IO state machine. It decides which record runs when, and what each commit contains. It has no I/O,
 //! clock, randomness or threads: the engine provides these, as does the simulator that tests it.
 //!
-//! A *driver* builds one [`Core`] from a `Config`, which has all its settings. It calls one method for each event, and
+//! A *driver* builds one [`Core`] from a `Config`, which has all its settings. It calls its methods for each event, and
 //! then executes what `next_action` returns, until that is `None`. Most actions end in another event:
 //!
 //! ```text
