@@ -6,6 +6,7 @@ use super::Builder;
 use crate::api::bounds::{GroupId, HandlerResult};
 use crate::api::dead_letters::DeadLetters;
 use crate::api::record::Record;
+use crate::config::circuit_breaker::Circuit;
 use crate::config::resolved::StartAt;
 use crate::config::retry::Retry;
 use crate::config::route::Route;
@@ -67,6 +68,14 @@ impl Builder {
         self.with_handler_of(Route::handler(handler))
     }
 
+    /// Sets a CPU-bound handler, on a rayon pool, for the default route; see [`Route::cpu_handler`].
+    pub fn cpu_handler<O: HandlerResult>(
+        self,
+        handler: impl Fn(&Record) -> O + Send + Sync + 'static,
+    ) -> Self {
+        self.with_handler_of(Route::cpu_handler(handler))
+    }
+
     /// Sets how many calls the default route makes at once; see [`Route::concurrency`].
     #[doc(alias = "max_in_flight")]
     pub fn concurrency(self, calls: u32) -> Self {
@@ -81,6 +90,12 @@ impl Builder {
     /// Sets the dead-letter topic of the default route; see [`Route::dead_letters`].
     pub fn dead_letters(self, letters: DeadLetters) -> Self {
         self.change_default_route(move |route| route.dead_letters(letters))
+    }
+
+    /// Adds a circuit breaker to the default route; see [`Route::circuit`].
+    #[doc(alias = "circuit_breaker")]
+    pub fn circuit(self, circuit: Circuit) -> Self {
+        self.change_default_route(move |route| route.circuit(circuit))
     }
 
     /// Extends key isolation to bursts, or turns it off. A deferred key does not stall its partition: its backlog stays in

@@ -86,6 +86,18 @@ impl Builder {
         self.hooks.commit_outputs = Some(Arc::new(make));
         self
     }
+
+    /// Continues after one loss of a fold's state, which [`StopReason::StateLoss`](crate::StopReason::StateLoss) has named. The fold
+    /// goes on with what its changelog has, so its totals may be wrong. Default: the engine stops.
+    ///
+    /// The next loss has another name, so the call can stay in the program. Call it once for each loss.
+    pub fn accept_state_loss(mut self, loss: &str) -> Self {
+        self.hooks
+            .folds
+            .accepted_losses
+            .insert(loss.trim().to_ascii_lowercase());
+        self
+    }
 }
 
 /// # Tracing
@@ -117,18 +129,6 @@ impl Builder {
     /// Like [`span`](Self::span), for each attempt at a batch.
     pub fn batch_span(mut self, make: impl Fn(&[Record]) -> Span + Send + Sync + 'static) -> Self {
         self.trace.get_or_insert_default().batch_span = Some(Arc::new(make));
-        self
-    }
-
-    /// Continues after one loss of a fold's state, which [`StopReason::StateLoss`](crate::StopReason::StateLoss) has named. The fold
-    /// goes on with what its changelog has, so its totals may be wrong. Default: the engine stops.
-    ///
-    /// The next loss has another name, so the call can stay in the program. Call it once for each loss.
-    pub fn accept_state_loss(mut self, loss: &str) -> Self {
-        self.hooks
-            .folds
-            .accepted_losses
-            .insert(loss.trim().to_ascii_lowercase());
         self
     }
 }

@@ -37,24 +37,6 @@ impl Builder {
         })
     }
 
-    /// Stores a *failure ledger* in each partition's rider, so that failures outlive the process. Default: off.
-    ///
-    /// - A record that kills the process, as by an abort, a stack overflow or running out of memory, is found within six
-    ///   crashes. It then gets its route's [`Exhausted`](crate::Exhausted) action without a call.
-    /// - About a hundred failing records in each partition keep their attempt counts and retry times across rebalances and
-    ///   restarts.
-    ///
-    /// Each assignment waits for one commit before its first record. After two crashes in a row, the member runs slowly until
-    /// it has found the record, or for a minute.
-    ///
-    /// Together with another rider or [`Builder::causal`], every member must run 0.1.3 or later. It can't be used in a stage
-    /// that joins topics.
-    #[doc(alias("poison pill", "poison message", "crash loop", "delivery count"))]
-    pub fn remember_failures(mut self) -> Self {
-        self.remembers_failures = true;
-        self
-    }
-
     /// Keeps a state for each partition, which changes with its records and is the rider of each commit. Offset, hole
     /// map and state are always consistent: a record's update is in the committed state exactly when the commit marks
     /// the record done. Default: none.

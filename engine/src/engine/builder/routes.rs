@@ -7,13 +7,12 @@ use keyway_core::{Adaptive, Exhausted, Ordering};
 use keyway_offsets::KeySelector;
 
 use super::Builder;
-use crate::api::bounds::{BatchHandlerResult, HandlerResult};
+use crate::api::bounds::BatchHandlerResult;
 use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 use crate::api::handler::Handler;
 
 use crate::api::record::Record;
 use crate::base::runbook;
-use crate::config::circuit_breaker::Circuit;
 use crate::config::limits::{Rate, check_concurrency};
 use crate::config::route::{LaneRule, Route, RoutePlan, RouteSettings};
 use crate::config::tenants::Tenants;
@@ -51,12 +50,6 @@ impl Builder {
         self.change_default_route(move |route| route.retry_delay(delay))
     }
 
-    /// Adds a circuit breaker to the default route; see [`Route::circuit`].
-    #[doc(alias = "circuit_breaker")]
-    pub fn circuit(self, circuit: Circuit) -> Self {
-        self.change_default_route(move |route| route.circuit(circuit))
-    }
-
     /// Sets how long a call of the default route's async handler may take; see [`Route::timeout`].
     pub fn timeout(self, limit: Duration) -> Self {
         self.change_default_route(move |route| route.timeout(limit))
@@ -70,6 +63,24 @@ impl Builder {
     /// Sets how many stuck calls of the default route are replaced; see [`Route::replace_stuck`].
     pub fn replace_stuck(self, calls: u32) -> Self {
         self.change_default_route(move |route| route.replace_stuck(calls))
+    }
+
+    /// Stores a *failure ledger* in each partition's rider, so that failures outlive the process. Default: off.
+    ///
+    /// - A record that kills the process, as by an abort, a stack overflow or running out of memory, is found within six
+    ///   crashes. It then gets its route's [`Exhausted`] action without a call.
+    /// - About a hundred failing records in each partition keep their attempt counts and retry times across rebalances and
+    ///   restarts.
+    ///
+    /// Each assignment waits for one commit before its first record. After two crashes in a row, the member runs slowly until
+    /// it has found the record, or for a minute.
+    ///
+    /// Together with another rider or [`Builder::causal`], every member must run 0.1.3 or later. It can't be used in a stage
+    /// that joins topics.
+    #[doc(alias("poison pill", "poison message", "crash loop", "delivery count"))]
+    pub fn remember_failures(mut self) -> Self {
+        self.remembers_failures = true;
+        self
     }
 
     /// Allows output loops on the default route; see [`Route::allow_output_loops`].
@@ -215,14 +226,6 @@ impl Builder {
             None => self.handler_in_defaults = true,
         }
         self
-    }
-
-    /// Sets a CPU-bound handler, on a rayon pool, for the default route; see [`Route::cpu_handler`].
-    pub fn cpu_handler<O: HandlerResult>(
-        self,
-        handler: impl Fn(&Record) -> O + Send + Sync + 'static,
-    ) -> Self {
-        self.with_handler_of(Route::cpu_handler(handler))
     }
 
     /// Polls all calls of the default route's async handler in one tokio task; see [`Route::single_task`].
