@@ -14,7 +14,10 @@ use super::rider::PlannedRider;
 use super::work::{TaskRef, Work};
 use super::writes::{DeadLetter, Sending, Staged};
 
-/// The core's only output. Execute actions in order; only `Pause`, `Resume` and `TakeBack` may wait for the others.
+/// Something that the driver must do, from `next_action`. The driver also polls the core for other work, as with
+/// `next_catch_up` and `next_deadline`.
+///
+/// Execute actions in order; only `Pause`, `Resume` and `TakeBack` may wait for the others.
 /// Match them without a wildcard, so that each driver decides about a new one. The methods named here are `Core`'s.
 #[derive(Debug)]
 pub enum Action<P> {

@@ -77,22 +77,24 @@ impl Builder {
     }
 
     /// Sets how many calls the default route makes at once; see [`Route::concurrency`].
+    /// Default: 16, or one for each core with [`cpu_handler`](Self::cpu_handler).
     #[doc(alias = "max_in_flight")]
     pub fn concurrency(self, calls: u32) -> Self {
         self.change_default_route(move |route| route.concurrency(calls))
     }
 
     /// Sets the retry policy of the default route; see [`Route::retry`].
+    /// Default: unlimited attempts, with exponential backoff from 1 s to 1 min.
     pub fn retry(self, retry: Retry) -> Self {
         self.change_default_route(move |route| route.retry(retry))
     }
 
-    /// Sets the dead-letter topic of the default route; see [`Route::dead_letters`].
+    /// Sets the dead-letter topic of the default route; see [`Route::dead_letters`]. Default: none.
     pub fn dead_letters(self, letters: DeadLetters) -> Self {
         self.change_default_route(move |route| route.dead_letters(letters))
     }
 
-    /// Adds a circuit breaker to the default route; see [`Route::circuit`].
+    /// Adds a circuit breaker to the default route; see [`Route::circuit`]. Default: none.
     #[doc(alias = "circuit_breaker")]
     pub fn circuit(self, circuit: Circuit) -> Self {
         self.change_default_route(move |route| route.circuit(circuit))
@@ -103,7 +105,8 @@ impl Builder {
     ///
     /// By default a key is deferred only once it blocks its partition: if it fails, or if other keys have overtaken it while
     /// workers are idle. That needs a topic that is not compacted, and an application that has
-    /// no [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) or observer.
+    /// no [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) or observer. An observer whose
+    /// [`asks_about_records`](crate::Observer::asks_about_records) returns false does not count.
     ///
     /// Turn it off while the group has members older than 0.1.2: they discard such commits and reprocess
     /// records, or stop if they use transactions. It applies to routes that order by key or with

@@ -20,21 +20,24 @@ use crate::config::tenants::Tenants;
 /// # Ordering
 impl Builder {
     /// Sets which records of the default route run one after another; see [`Route::ordering`].
+    /// Default: [`Ordering::Key`].
     pub fn ordering(self, ordering: Ordering) -> Self {
         self.change_default_route(move |route| route.ordering(ordering))
     }
 
     /// Orders the records of the default route by a header or a key prefix; see [`Route::order_by`].
+    /// Default: by the whole key.
     pub fn order_by(self, selector: KeySelector) -> Self {
         self.change_default_route(move |route| route.order_by(selector))
     }
 
-    /// Isolates the tenants of the default route from each other; see [`Route::tenants`].
+    /// Isolates the tenants of the default route from each other; see [`Route::tenants`]. Default: none.
     pub fn tenants(self, tenants: Tenants) -> Self {
         self.change_default_route(move |route| route.tenants(tenants))
     }
 
     /// Sets a function that chooses the lanes of the default route; see [`Route::lane_by`].
+    /// Default: one lane for each key.
     pub fn lane_by<K: std::hash::Hash>(
         self,
         lane: impl Fn(&Record) -> K + Send + Sync + 'static,
@@ -46,21 +49,23 @@ impl Builder {
 /// # Failures
 impl Builder {
     /// Sets one delay for all retries of the default route; see [`Route::retry_delay`].
+    /// Default: the backoff of [`retry`](Self::retry).
     pub fn retry_delay(self, delay: Duration) -> Self {
         self.change_default_route(move |route| route.retry_delay(delay))
     }
 
-    /// Sets how long a call of the default route's async handler may take; see [`Route::timeout`].
+    /// Sets how long a call of the default route's async handler may take; see [`Route::timeout`]. Default: no limit.
     pub fn timeout(self, limit: Duration) -> Self {
         self.change_default_route(move |route| route.timeout(limit))
     }
 
-    /// Sets after what time a call of the default route counts as stuck; see [`Route::stuck_after`].
+    /// Sets after what time a call of the default route counts as stuck; see [`Route::stuck_after`]. Default: 5 min.
     pub fn stuck_after(self, time: Duration) -> Self {
         self.change_default_route(move |route| route.stuck_after(time))
     }
 
     /// Sets how many stuck calls of the default route are replaced; see [`Route::replace_stuck`].
+    /// Default: 16, and 0 for a stream.
     pub fn replace_stuck(self, calls: u32) -> Self {
         self.change_default_route(move |route| route.replace_stuck(calls))
     }
@@ -84,6 +89,7 @@ impl Builder {
     }
 
     /// Allows output loops on the default route; see [`Route::allow_output_loops`].
+    /// Default: such an output stops the engine.
     pub fn allow_output_loops(self) -> Self {
         self.change_default_route(Route::allow_output_loops)
     }
@@ -92,31 +98,33 @@ impl Builder {
 /// # Overload control
 impl Builder {
     /// Sets whether latency limits the default route's concurrency; see [`Route::adaptive`].
+    /// Default: [`Adaptive::Off`].
     pub fn adaptive(self, mode: Adaptive) -> Self {
         self.change_default_route(move |route| route.adaptive(mode))
     }
 
-    /// Limits the rate of each topic of the default route; see [`Route::topic_rate`].
+    /// Limits the rate of each topic of the default route; see [`Route::topic_rate`]. Default: no limit.
     pub fn topic_rate(self, rate: Rate) -> Self {
         self.change_default_route(move |route| route.topic_rate(rate))
     }
 
-    /// Limits the rate of each key of the default route; see [`Route::key_rate`].
+    /// Limits the rate of each key of the default route; see [`Route::key_rate`]. Default: no limit.
     pub fn key_rate(self, rate: Rate) -> Self {
         self.change_default_route(move |route| route.key_rate(rate))
     }
 
-    /// Delays the records of the default route; see [`Route::delay`].
+    /// Delays the records of the default route; see [`Route::delay`]. Default: zero.
     pub fn delay(self, delay: Duration) -> Self {
         self.change_default_route(move |route| route.delay(delay))
     }
 
-    /// Sheds the default route's old records; see [`Route::expire_after`].
+    /// Sheds the default route's old records; see [`Route::expire_after`]. Default: records never expire.
     pub fn expire_after(self, age: Duration, then: Exhausted) -> Self {
         self.change_default_route(move |route| route.expire_after(age, then))
     }
 
     /// Runs only the newest waiting record of each key on the default route; see [`Route::latest_wins`].
+    /// Default: every record runs.
     pub fn latest_wins(self) -> Self {
         self.change_default_route(Route::latest_wins)
     }
@@ -152,23 +160,23 @@ impl Builder {
         self.with_handler_of(Route::async_batch_handler(handler))
     }
 
-    /// Sets the maximum number of records in a batch of the default route; see [`Route::batch_max`].
+    /// Sets the maximum number of records in a batch of the default route; see [`Route::batch_max`]. Default: 100.
     pub fn batch_max(self, records: usize) -> Self {
         self.change_default_route(move |route| route.batch_max(records))
     }
 
-    /// Sets the maximum size of a batch of the default route; see [`Route::batch_bytes`].
+    /// Sets the maximum size of a batch of the default route; see [`Route::batch_bytes`]. Default: 1 MiB.
     pub fn batch_bytes(self, bytes: usize) -> Self {
         self.change_default_route(move |route| route.batch_bytes(bytes))
     }
 
-    /// Sets how long the default route waits for a batch to fill; see [`Route::batch_wait`].
+    /// Sets how long the default route waits for a batch to fill; see [`Route::batch_wait`]. Default: zero.
     pub fn batch_wait(self, wait: Duration) -> Self {
         self.change_default_route(move |route| route.batch_wait(wait))
     }
 
     /// Allows several records of one lane in one batch of the default route; see
-    /// [`Route::batch_same_lane`].
+    /// [`Route::batch_same_lane`]. Default: false.
     pub fn batch_same_lane(self, allowed: bool) -> Self {
         self.change_default_route(move |route| route.batch_same_lane(allowed))
     }
@@ -229,6 +237,7 @@ impl Builder {
     }
 
     /// Polls all calls of the default route's async handler in one tokio task; see [`Route::single_task`].
+    /// Default: a task for each concurrent call.
     pub fn single_task(self) -> Self {
         self.change_default_route(Route::single_task)
     }
