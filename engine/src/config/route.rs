@@ -248,7 +248,7 @@ impl Route {
         (route, records)
     }
 
-    /// The handler only passes each record on: see `member/ordered_stream.rs`.
+    /// The handler only passes each record on: see `member/writes/ordered_stream.rs`.
     pub(crate) fn ordered_stream() -> (Self, RecordStream) {
         let (sender, records) = StreamSender::new();
         let mut route =
