@@ -10,8 +10,8 @@
 //! | whether its commits list the group's topics | `causal/` |
 //! | the topic id | `topics/`, and `Shared` for its records |
 //!
-//! Only `begin_assignment` and `end_assignments` create and remove this state. The exception is the lease: a revoke ends it
-//! earlier, so that no more records start while the revoke waits for running handlers.
+//! Only `begin_assignment` and `end_assignments` create and remove this state. The exception is the partition's lease: a
+//! revoke ends it earlier, so that no more records start while the revoke waits for running handlers.
 
 use keyway_causal::sections_of;
 use keyway_core::{PartitionSlot, Timestamp};

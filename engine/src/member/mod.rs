@@ -232,10 +232,10 @@ impl<C: Cluster> Member<C> {
     }
 
     fn poll_causal(&mut self, now: Timestamp) {
-        let is_leaving = self.shutdown.is_in_progress() || self.is_rebalancing();
+        let may_accelerate = !self.shutdown.is_in_progress() && !self.is_rebalancing();
         if let Some(causal) = &mut self.causal {
             let (core, cluster) = (&mut self.core, &mut self.cluster);
-            causal.poll(core, cluster, &self.cx.slots, is_leaving, now);
+            causal.poll(core, cluster, &self.cx.slots, may_accelerate, now);
         }
         self.stop_if_gate_failed(now);
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Assign  --> fetch start offsets ----------------------------------------> begin_assignment --> Cluster::assign
-//!   Revoke  --> stop dispatching --> wait for handlers --> final commit ----> end_assignments  --> Cluster::unassign
+//!   Revoke  --> stop dispatching --> wait for handlers, writes, commit -----> end_assignments  --> Cluster::unassign
 //!   Lost    ----------------------------------------------------------------> end_assignments  --> Cluster::unassign
 //!   restart --> end_assignments --> pause, fetch start offsets -------------> begin_assignment --> Cluster::seek, resume
 //! ```

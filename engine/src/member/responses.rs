@@ -207,7 +207,8 @@ impl<C: Cluster> Member<C> {
         if let Some(causal) = &mut self.causal {
             causal.detect_deleted_topics(&mut self.core, response, now);
         }
-        self.restart_partitions(&recreated, true, now);
+        let is_recreated = true;
+        self.restart_partitions(&recreated, is_recreated, now);
         self.topics.report_known_ids(&mut self.core, &self.cx);
     }
 

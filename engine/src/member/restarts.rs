@@ -12,7 +12,8 @@ impl<C: Cluster> Member<C> {
     /// Ends assignments and begins them again from the committed offsets, without a rebalance. Records that are complete
     /// but not committed are processed again.
     ///
-    /// The cause may be an offset out of range, a truncated log, a recreated topic (`is_recreated`), or causal delivery.
+    /// The cause may be an offset out of range, a truncated log, or causal delivery. If the topic `is_recreated`, they begin
+    /// at the start of its log instead.
     pub(super) fn restart_partitions(
         &mut self,
         partitions: &[TopicPartition],

@@ -356,18 +356,18 @@ impl Causal {
         deadlines.min().unwrap_or(Timestamp::NEVER)
     }
 
-    /// Sends the requests that are due, and commits early if a backlog waits for that. A member that `is_leaving`, in a
-    /// rebalance or a shutdown, makes its own commits.
+    /// Sends the requests that are due, and commits early if a backlog waits for that. A rebalance or a shutdown makes
+    /// its own commits, and turns `may_accelerate` off.
     pub(super) fn poll(
         &mut self,
         core: &mut EngineCore,
         cluster: &mut impl Cluster,
         slots: &Slots,
-        is_leaving: bool,
+        may_accelerate: bool,
         now: Timestamp,
     ) {
         self.send_due_requests(core, cluster, slots, now);
-        if is_leaving {
+        if !may_accelerate {
             self.polls.acceleration.end();
         }
         self.polls.acceleration.commit_if_due(core, now);

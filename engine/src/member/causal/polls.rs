@@ -1,4 +1,6 @@
 //! Polls the commits of other members' partitions while records wait for them.
+//!
+//! The gate calls a partition a *channel*, another member's *foreign*, and one whose commit seems to have moved backwards a *suspect*.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
