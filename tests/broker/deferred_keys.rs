@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use keyway::TroubleKind;
 use keyway_offsets::Progress;
 use keyway_tests::cluster::{Cluster, Produced, RESTARTABLE, Record};
-use keyway_tests::command::Running;
+use keyway_tests::command::{Running, run_json};
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::proxy::Proxy;
 use keyway_tests::world::{CLEAN, Member, MemberBuilder, Protocol, WAIT_TIMEOUT, World, progress};
@@ -109,6 +109,21 @@ fn catch_up_waits_at_a_wrong_checksum() {
     proxy.damage(None);
     until_caught_up(&world);
     assert_eq!(member.end().records, BAD_RECORDS as u64);
+}
+
+#[test]
+fn complete_reads_past_a_wrong_checksum() {
+    let world = stopped_with_deferred_key();
+    let proxy = Proxy::start(world.cluster);
+    proxy.damage(Some("key-1"));
+    let (brokers, record) = (proxy.address(), format!("{}/0/0", world.topic));
+    let arguments = [
+        &["group", "complete", "--record", &record, "--yes"][..],
+        &["--brokers", &brokers, "--group", &world.group],
+        &["-X", "check.crcs=true", "--timeout", "60s"],
+    ];
+    let completed = run_json(&arguments.concat());
+    assert_eq!(completed.json["completed"], 1, "{completed:?}");
 }
 
 #[test]
