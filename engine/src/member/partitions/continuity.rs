@@ -10,7 +10,6 @@ use crate::api::errors::stop::StopReason;
 use crate::api::rider::Assigned;
 use crate::base::runbook;
 use crate::cluster::jobs::restore::ResolvedStart;
-use crate::kafka::TopicPartition;
 use crate::member::context::Context;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
@@ -87,6 +86,7 @@ fn report_lost_state(cx: &mut Context, assigned: &Assigned, error: String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kafka::TopicPartition;
 
     #[test]
     fn rider_without_its_map_or_log_is_reported() {
