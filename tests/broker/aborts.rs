@@ -102,6 +102,7 @@ fn rebalance_completes_while_handlers_block() {
 
 /// A transaction with an unknown result must not count as committed (known pain 30). Otherwise 500 records would be
 /// neither committed nor written.
+// check: guarantee
 #[test]
 fn fenced_producer_recovers_without_duplicates() {
     for api_key in [PRODUCE, ADD_OFFSETS_TO_TXN, TXN_OFFSET_COMMIT, END_TXN] {

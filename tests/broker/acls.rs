@@ -56,6 +56,7 @@ fn is_denied(health: &Health, matches: impl Fn(&DeniedWhat) -> bool) -> bool {
 }
 
 /// Authorization errors must be recorded in the status.
+// check: guarantee
 #[test]
 fn recovers_from_revoked_topic_acl() {
     for protocol in [Protocol::Range, Protocol::Consumer] {

@@ -4,6 +4,7 @@ use keyway_tests::world::{CLEAN, World};
 
 use crate::STEP_TIMEOUT;
 
+// check: guarantee
 #[test]
 fn only_holes_run_after_crash() {
     const RECORDS: usize = 4_000;
@@ -45,6 +46,7 @@ fn only_holes_run_after_crash() {
     assert_eq!(world.committed_holes(), [(2_000, 0), (2_000, 0)]);
 }
 
+// check: guarantee
 #[test]
 fn only_stuck_key_runs_after_stop() {
     const RECORDS: usize = 2_000;

@@ -13,6 +13,7 @@ use keyway_tests::{count, wait};
 /// Two thirds of these tests' session timeout, as the manual advises.
 const LEASE: Duration = Duration::from_secs(4);
 
+// check: guarantee
 #[test]
 fn disconnected_member_starts_nothing() {
     assert_disconnected_member_starts_nothing(CommitMode::default());
@@ -71,6 +72,7 @@ fn assert_disconnected_member_starts_nothing(mode: CommitMode) {
     first.end();
 }
 
+// check: guarantee
 #[test]
 fn expired_lease_resumes_by_itself() {
     let world = World::new(1);

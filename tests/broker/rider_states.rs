@@ -152,6 +152,7 @@ fn causal(builder: Builder) -> Builder {
     builder.causal(Causal::default())
 }
 
+// check: guarantee
 #[test]
 fn slow_encode_postpones_the_commit() {
     in_each_mode(|counter| {
@@ -213,6 +214,7 @@ fn hanging_encode_stops_the_member() {
     });
 }
 
+// check: guarantee
 #[test]
 fn panic_leaves_the_commit_intact() {
     in_each_mode(|counter| {

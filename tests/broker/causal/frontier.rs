@@ -88,6 +88,7 @@ fn rebuild_covers_records_above_a_hole() {
     }
 }
 
+// check: guarantee
 #[test]
 fn causes_survive_restart_and_failover() {
     let forum = ForumFixture::new();

@@ -108,6 +108,7 @@ fn only_the_effect_waits_for_its_cause() {
 }
 
 // check: consumer-protocol
+// check: guarantee
 #[test]
 fn effect_waits_for_other_members_commit() {
     let forum = ForumFixture::new();
