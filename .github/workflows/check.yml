@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [default, upgrade, faults, packaging, legacy, brokers, storms, receipts, interop, simulations, policy, long, overlap, smoke, costs]
+        part: [default, extended, upgrade, faults, packaging, legacy, brokers, storms, receipts, interop, simulations, policy, long, overlap, smoke, costs]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:

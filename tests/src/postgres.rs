@@ -87,7 +87,7 @@ impl Postgres {
             panic!(
                 "no PostgreSQL to test against. Either of these is enough:\n  \
                  a Docker engine with the image: docker pull {image}\n  \
-                 initdb and pg_ctl, on the path or in /usr/lib/postgresql: ./check --install"
+                 initdb and pg_ctl, on the path or in /usr/lib/postgresql: ./check --install extended"
             )
         };
         let server = Self {

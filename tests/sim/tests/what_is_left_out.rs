@@ -1,5 +1,5 @@
 //! Prints what a plain `cargo test` leaves out. This is the last target that `cargo test` runs, and has no tests. It
-//! prints nothing under `./check`, which sets `KEYWAY_CHECK` and leaves nothing out, or if a test filter was given.
+//! prints nothing under `./check`, which sets `KEYWAY_CHECK`, or if a test filter was given.
 
 fn main() {
     let has_filter = std::env::args()
