@@ -52,7 +52,7 @@ impl World {
                     self.member.fairness.is_probing = state != CircuitState::Closed;
                 }
                 Action::OnHold { at, .. } => {
-                    self.member.assignment(at.slot).on_hold.push(at.offset)
+                    self.member.assignment(at.slot).on_hold.push(at.offset);
                 }
                 // The main simulator covers these.
                 other @ (Action::Retire(..)
