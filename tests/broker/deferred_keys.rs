@@ -116,14 +116,18 @@ fn complete_reads_past_a_wrong_checksum() {
     let world = stopped_with_deferred_key();
     let proxy = Proxy::start(world.cluster);
     proxy.damage(Some("key-1"));
-    let (brokers, record) = (proxy.address(), format!("{}/0/0", world.topic));
-    let arguments = [
-        &["group", "complete", "--record", &record, "--yes"][..],
-        &["--brokers", &brokers, "--group", &world.group],
-        &["-X", "check.crcs=true", "--timeout", "60s"],
-    ];
-    let completed = run_json(&arguments.concat());
-    assert_eq!(completed.json["completed"], 1, "{completed:?}");
+    let brokers = proxy.address();
+    // The first is at the key offset. Only the second makes the command read the log.
+    for offset in [0, 3] {
+        let record = format!("{}/0/{offset}", world.topic);
+        let arguments = [
+            &["group", "complete", "--record", &record, "--yes"][..],
+            &["--brokers", &brokers, "--group", &world.group],
+            &["-X", "check.crcs=true", "--timeout", "60s"],
+        ];
+        let completed = run_json(&arguments.concat());
+        assert_eq!(completed.json["completed"], 1, "{completed:?}");
+    }
 }
 
 #[test]
