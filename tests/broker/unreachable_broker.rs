@@ -94,7 +94,7 @@ fn run_without(world: &World<'_>, node: usize) -> bool {
 }
 
 #[test]
-#[ignore = "brokers"]
+#[ignore = "brokers, large"]
 fn each_broker_in_turn_is_unreachable() {
     let cluster = Cluster::with(Config {
         nodes: NODES,

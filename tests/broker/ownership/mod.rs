@@ -24,7 +24,7 @@ fn partitions_added() {
 }
 
 #[test]
-#[ignore = "brokers"]
+#[ignore = "brokers, large"]
 fn topic_created_deleted_or_matched() {
     run_matrix(
         1,
@@ -37,7 +37,7 @@ fn topic_created_deleted_or_matched() {
 }
 
 #[test]
-#[ignore = "brokers"]
+#[ignore = "brokers, large"]
 fn coordinator_moved() {
     run_matrix(3, &[Change::CoordinatorMoved]);
 }
