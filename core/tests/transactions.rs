@@ -157,14 +157,13 @@ fn rejection_reruns_later_records_of_lane() {
     assert!(fixture.core.is_empty());
 }
 
-/// Rejects the output of record 1 before or after record 2 has ended with `verdict`, and lets record 1 succeed on its retry.
+/// Rejects the output of record 1 before or after record 2 has ended with `verdict`.
 #[track_caller]
-fn retry_before_later_record(
-    config: Config<u64>,
+fn reject_beside_later_record(
+    fixture: &mut Fixture,
     is_rejected_first: bool,
-    verdict: fn(u64) -> Verdict<u64>,
-) -> Fixture {
-    let mut fixture = fixture(config);
+    verdict: impl Fn(u64) -> Verdict<u64>,
+) {
     fixture.arrive(&[(1, "a"), (2, "a")]);
     fixture.stage(&[1], 10);
     fixture.advance_clock(COMMIT_INTERVAL);
@@ -175,11 +174,6 @@ fn retry_before_later_record(
     if !is_rejected_first {
         fixture.reject(1);
     }
-    assert_eq!(fixture.core.status().partitions[0].on_hold, 0);
-    fixture.advance_clock(RETRY_DELAY);
-    assert_eq!(fixture.running().first(), Some(&1));
-    fixture.stage(&[1], 10);
-    fixture
 }
 
 #[test]
@@ -187,7 +181,12 @@ fn rolled_back_record_passes_a_later_hold() {
     let give_up = |payload| Verdict::GiveUp { payload };
     for is_rejected_first in [false, true] {
         for config in [pool(4), pinned(2)] {
-            let mut fixture = retry_before_later_record(config, is_rejected_first, give_up);
+            let mut fixture = fixture(config);
+            reject_beside_later_record(&mut fixture, is_rejected_first, give_up);
+            assert_eq!(fixture.core.status().partitions[0].on_hold, 0);
+            fixture.advance_clock(RETRY_DELAY);
+            assert_eq!(fixture.running().first(), Some(&1));
+            fixture.stage(&[1], 10);
             fixture.report(0, &[2], false, give_up);
             assert_eq!(fixture.core.status().partitions[0].on_hold, 1);
             let given_up = fixture.with(|core, now| core.give_up_record(SLOT, at(2), now));
@@ -196,15 +195,21 @@ fn rolled_back_record_passes_a_later_hold() {
     }
 }
 
+/// An early call would ignore a `Retry-After`, and use an attempt.
 #[test]
-fn rolled_back_record_passes_a_later_backoff() {
-    let fail = |payload| Verdict::Failed {
-        payload,
-        after: Some(Duration::from_secs(3_600)),
-    };
+fn rollback_keeps_a_later_backoff() {
+    let backoff = 100 * RETRY_DELAY;
     for is_rejected_first in [false, true] {
         for config in [pool(4), pinned(2)] {
-            let fixture = retry_before_later_record(config, is_rejected_first, fail);
+            let mut fixture = fixture(config);
+            reject_beside_later_record(&mut fixture, is_rejected_first, |payload| {
+                let after = Some(backoff);
+                Verdict::Failed { payload, after }
+            });
+            fixture.advance_clock(backoff - RETRY_DELAY);
+            assert_eq!(fixture.running(), []);
+            fixture.advance_clock(RETRY_DELAY);
+            fixture.stage(&[1], 10);
             assert_eq!(fixture.attempt(2), 2);
         }
     }

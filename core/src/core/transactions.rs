@@ -223,16 +223,16 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.commits.mark_changed();
     }
 
-    /// Ends a hold or a backoff of later records, which would keep this one from running again.
+    /// Ends the hold of a later record, which would keep this one from running again. A backoff stays, since an early call
+    /// would use an attempt.
     fn prepare_lane(&mut self, first: &Staged<P>) {
         let index = self.lanes.get_or_insert(first.lane, first.at.slot);
-        let lane = self.lanes.get_mut(index);
-        lane.has_rollback = true;
+        let lane = self.lanes.get(index);
         let has_earlier = lane.front().is_some_and(|front| front < first.at.offset)
             || lane.has_returned_before(first.at.offset);
         if self.chains_lanes {
             self.failure_handler().reset_waiting(index);
-        } else if !has_earlier && !mutated(Mutant::RollbackBehindHold) {
+        } else if lane.is_on_hold() && !has_earlier && !mutated(Mutant::RollbackBehindHold) {
             self.failure_handler().reset_before_rewind(index);
         }
     }

@@ -123,8 +123,6 @@ pub(crate) struct Lane<P> {
     pub(crate) last_without_permit: Option<Offset>,
     flow: Flow,
     retry: Retry,
-    /// True from a transaction's rollback of one of its records until the lane reopens.
-    pub(crate) has_rollback: bool,
     /// The last failure of each record that has had one, by offset.
     pub(crate) failures: Vec<Failure>,
     /// Set if the first record, or an earlier one, was rejected or found its dependency unavailable.
@@ -306,7 +304,7 @@ impl<P> Lane<P> {
         if std::mem::replace(&mut self.flow, Flow::Open) == Flow::Open {
             self.end_backoff();
         }
-        (self.state, self.has_rollback) = (LaneState::Unqueued, false);
+        self.state = LaneState::Unqueued;
         self.merge_returned();
     }
 

@@ -50,10 +50,7 @@ impl<P> FailureHandler<'_, P> {
         let batch_limit = retry_size.unwrap_or(UNSPLIT);
         let lane = self.lanes.get_mut(at.lane);
         lane.mark_failed(at.offset);
-        // A rolled-back record does not wait for the backoff of a later one. A stop still holds the lane.
-        if !(lane.has_rollback && lane.has_returned_before(at.offset)) || delay == Duration::MAX {
-            lane.back_off(now.after(delay));
-        }
+        lane.back_off(now.after(delay));
         let partition = &mut self.partitions[at.slot.index()];
         let is_tracked = self.routes[partition.route.index()]
             .config

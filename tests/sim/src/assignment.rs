@@ -67,7 +67,7 @@ pub(crate) struct Assignment {
     pub(crate) held_by_gate: BTreeSet<i64>,
     /// Each record's failed attempts, excluding those that don't count, and the earliest time of its next attempt.
     pub(crate) retries: BTreeMap<i64, (u32, Timestamp)>,
-    /// Records whose next backoff may end early, since an earlier record of their lane was rolled back.
+    /// Records whose hold may end, since an earlier record of their lane was rolled back.
     pub(crate) behind_rollback: BTreeSet<i64>,
     /// Records in the backoff of a failed batch, which ends early if the parts of the batch are merged.
     pub(crate) split: BTreeSet<i64>,

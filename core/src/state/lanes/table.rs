@@ -74,7 +74,6 @@ impl<P> LaneTable<P> {
                     last_without_permit: None,
                     flow: Flow::Open,
                     retry: Retry::Now,
-                    has_rollback: false,
                     failures: Vec::new(),
                     pushbacks: None,
                     split: None,
@@ -98,7 +97,7 @@ impl<P> LaneTable<P> {
         let lane = &mut self.lanes[index.index()];
         debug_assert!(lane.is_unused());
         lane.state = LaneState::Unqueued;
-        (lane.flow, lane.retry, lane.has_rollback) = (Flow::Open, Retry::Now, false);
+        (lane.flow, lane.retry) = (Flow::Open, Retry::Now);
         match &mut lane.pipeline {
             Some(pipeline) if pipeline.len() > 0 => return,
             Some(pipeline) => pipeline.reset(KEPT_PIPELINE_CAPACITY),

@@ -56,7 +56,8 @@ pub(crate) fn check_task(member: &Member, task: &Task<Payload>, now: Timestamp) 
         .get(&offset)
         .copied()
         .unwrap_or((0, Timestamp::ZERO));
-    if due > now && !assignment.behind_rollback.contains(&offset) {
+    let is_released = due == Timestamp::NEVER && assignment.behind_rollback.contains(&offset);
+    if due > now && !is_released {
         return violation("before its retry was due");
     }
     if at.attempt != attempts + 1 {
