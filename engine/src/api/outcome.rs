@@ -214,9 +214,6 @@ pub enum Outcome {
     ///
     /// No attempt is used, and the circuit breaker does not count it. But if one record is rejected again and again
     /// while nearly all others succeed, each further rejection is a failed attempt.
-    ///
-    /// An [ordered stream](crate::Builder::ordered_stream) makes no calls, so there it acts as [`Outcome::Unavailable`], and waits
-    /// for this delay if that is longer.
     #[doc(alias("throttled", "TooManyRequests", "429"))]
     Overloaded(Option<Duration>, Reason),
     /// The record is not due yet, and runs again after this delay. Its lane waits. This is no failure: it uses no attempt,
@@ -250,10 +247,6 @@ pub enum Outcome {
     #[doc(hidden)]
     #[non_exhaustive]
     Streamed,
-    /// Internal: as [`Outcome::Unavailable`], for at least this long.
-    #[doc(hidden)]
-    #[non_exhaustive]
-    UnavailableFor(Duration, Reason),
 }
 
 impl Outcome {

@@ -93,7 +93,6 @@ impl AttemptResult {
             | Outcome::RetryAfter(_, reason)
             | Outcome::Overloaded(_, reason)
             | Outcome::Unavailable(reason)
-            | Outcome::UnavailableFor(_, reason)
             | Outcome::GiveUp(reason)
             | Outcome::DeadLetter(reason)
             | Outcome::Stop(reason) => reason.as_str(),
@@ -186,7 +185,7 @@ impl AttemptResult {
                 ErrorKind::Panicked => "panicked",
             },
             Outcome::Overloaded(..) => "overloaded",
-            Outcome::Unavailable(_) | Outcome::UnavailableFor(..) => "unavailable",
+            Outcome::Unavailable(_) => "unavailable",
             Outcome::NotTaken => "abandoned",
             Outcome::GiveUp(_) => "given_up",
             Outcome::DeadLetter(_) => "dead_letter",
@@ -250,7 +249,7 @@ impl AttemptResult {
                 );
                 notify_failed(observer, record, error);
             }),
-            (Outcome::Unavailable(_) | Outcome::UnavailableFor(..), _) => guarded(|| {
+            (Outcome::Unavailable(_), _) => guarded(|| {
                 let logged = logged_error(error);
                 log!(
                     record.should_log(LineKind::Failed, &logged),
@@ -295,9 +294,7 @@ impl AttemptResult {
                 .map_or(FailureCause::Unknown, FailureCause::Symptom),
             Outcome::Overloaded(..) => FailureCause::Pushback(Pushback::Overloaded),
             Outcome::Postpone(_) => FailureCause::Pushback(Pushback::Postponed),
-            Outcome::Unavailable(_) | Outcome::UnavailableFor(..) => {
-                FailureCause::Pushback(Pushback::Unavailable)
-            }
+            Outcome::Unavailable(_) => FailureCause::Pushback(Pushback::Unavailable),
             _ => FailureCause::Unknown,
         };
         let verdict = self.into_verdict(payload, shared);
@@ -312,12 +309,6 @@ impl AttemptResult {
         let retry = |payload, after: Option<Duration>| Verdict::Failed {
             payload,
             after: after.map(|after| after.min(MAX_DURATION)),
-        };
-        let unavailable = |payload: Message, delay: Duration, error: &Reason| {
-            retry(
-                payload.with_failure(error.as_str(), ErrorKind::Failed, shared),
-                Some(delay.max(UNAVAILABLE_BACKOFF)),
-            )
         };
         match self.outcome {
             Outcome::Done => done_verdict(payload, None, shared),
@@ -348,8 +339,10 @@ impl AttemptResult {
             Outcome::RetryAfter(delay, error) => retry(with_error(payload, &error), Some(delay)),
             Outcome::Overloaded(after, error) => retry(with_error(payload, &error), after),
             Outcome::Postpone(delay) => retry(payload, Some(delay)),
-            Outcome::Unavailable(error) => unavailable(payload, Duration::ZERO, &error),
-            Outcome::UnavailableFor(delay, error) => unavailable(payload, delay, &error),
+            Outcome::Unavailable(error) => retry(
+                payload.with_failure(error.as_str(), ErrorKind::Failed, shared),
+                Some(UNAVAILABLE_BACKOFF),
+            ),
             Outcome::GiveUp(error) => Verdict::GiveUp {
                 payload: with_error(payload, &error),
             },

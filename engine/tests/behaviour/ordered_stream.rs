@@ -162,22 +162,29 @@ fn outage_uses_no_attempt() {
 }
 
 #[test]
-fn overload_acts_as_an_outage() {
-    for (delay, seconds) in [(None, 1), (Some(SECOND / 10), 1), (Some(30 * SECOND), 30)] {
-        let mut pipeline = Pipeline::start(one_attempt_builder(), "ab");
-        for _ in 0..50 {
-            let rows = pipeline.gather();
-            assert_eq!(rows.len(), 2, "{delay:?}");
-            for (_, ack) in rows {
-                ack.finish(Outcome::Overloaded(delay, "429".into()));
-            }
-            pipeline.engine.advance(seconds * SECOND * 3 / 4);
-            assert!(pipeline.gather().is_empty(), "{delay:?}");
-            pipeline.engine.advance(seconds * SECOND / 2);
+fn overloaded_row_waits_only_for_its_delay() {
+    let mut pipeline = Pipeline::start(one_attempt_builder(), "a");
+    let (_, ack) = pipeline.next().expect("a row");
+    ack.finish(Outcome::Overloaded(Some(SECOND / 10), "429".into()));
+    pipeline.engine.advance(SECOND / 2);
+    assert_eq!(pipeline.gather().len(), 1);
+}
+
+#[test]
+fn overloads_shrink_flushes_to_a_quota() {
+    let mut pipeline = Pipeline::start(one_attempt_builder(), "");
+    let records = (0..200_u8).map(|key| ([key], ""));
+    pipeline.engine.feed_all("t", 0, records);
+    while committed_offset(&pipeline.engine, 0) != Some(200) {
+        let rows = pipeline.gather();
+        let outcome = match rows.len() {
+            ..=20 => Outcome::Done,
+            _ => Outcome::Overloaded(None, "429".into()),
+        };
+        for (_, ack) in rows {
+            ack.finish(outcome.clone());
         }
-        let status = pipeline.engine.status();
-        assert_eq!((status.routes[0].limit, status.failed), (1.0, 0));
-        assert_eq!(pipeline.finish(), [(0, 1), (1, 1)]);
+        assert!(pipeline.engine.advance(SECOND / 5).now() < 300 * SECOND);
     }
 }
 

@@ -59,8 +59,6 @@ impl Ticket {
             Outcome::Send(_) | Outcome::SendWith(..) => {
                 Outcome::Stop("an ordered stream's `Ack` takes no outputs: send them with `Engine::send`, and acknowledge after its receipt".into())
             }
-            // The limiter would take each row of a rejected flush for a rejected call, and pace the only worker.
-            Outcome::Overloaded(delay, reason) => Outcome::UnavailableFor(delay.unwrap_or_default(), reason),
             outcome => outcome,
         };
         if !matches!(

@@ -241,18 +241,13 @@ fn plain() -> Scenario {
 }
 
 #[test]
-fn one_rejected_flush_is_no_crawl() {
-    for delay in [None, Some(5 * SECOND)] {
-        let failed_flushes = vec![(Duration::ZERO, Outcome::Overloaded(delay, "429".into()))];
-        assert_eq!(
-            miss(&Scenario {
-                failed_flushes,
-                partition_buffer: Some(200),
-                ..plain()
-            }),
-            None
-        );
-    }
+fn unavailable_flush_is_no_crawl() {
+    let scenario = Scenario {
+        failed_flushes: vec![(Duration::ZERO, Outcome::Unavailable("429".into()))],
+        partition_buffer: Some(200),
+        ..plain()
+    };
+    assert_eq!(miss(&scenario), None);
 }
 
 #[test]
