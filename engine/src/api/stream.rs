@@ -21,10 +21,9 @@ use std::task::{Context, Poll, Waker};
 use futures_core::Stream;
 use tokio::sync::{Notify, oneshot};
 
-pub(crate) use self::ticket::{LaneChannel, StreamEvent, Ticket, TicketId};
+pub(crate) use self::ticket::{LaneChannel, StreamAck, Ticket, TicketId};
 use crate::api::outcome::Outcome;
 use crate::api::record::Record;
-use crate::base::replies::Replies;
 use crate::base::runtime;
 
 /// The records of a route, each with its [`Ack`]; from [`Builder::stream`](crate::Builder::stream) or
@@ -70,9 +69,8 @@ impl RecordStream {
     /// the engine drains, or an ordered stream has records that wait for them. If you gather records, flush them then. Otherwise the rebalance waits for
     /// [`revoke_wait`](crate::Builder::revoke_wait).
     ///
-    /// After it has completed, it does so again only once further records were yielded. A flush may run in the background: an
-    /// ordered stream without a rate limit or a delay waits up to 5 s for its `Ack`s, until further records fill a buffer, a partition is revoked or the engine
-    /// drains. The future is cancel safe, and does not borrow the stream.
+    /// After it has completed, it does so again only once further records were yielded. The future is cancel safe, and does not
+    /// borrow the stream.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -125,7 +123,7 @@ impl Stream for RecordStream {
         });
         state.has_unflushed |= next.is_some();
         if let Some(Reply::Member(ticket)) = next.as_ref().and_then(|(_, ack)| ack.reply.as_ref()) {
-            state.last_yielded = ticket.id;
+            state.last_yielded = ticket.id.sequence;
         }
         let is_ready = next.is_some() || state.has_ended;
         if !is_ready {
@@ -251,9 +249,9 @@ struct State {
     dropped_by: Option<DroppedBy>,
     /// The number of members that wait for acknowledgements, to revoke partitions or to drain.
     flush_requests: usize,
-    /// The members of an ordered stream that wait for acknowledgements to go on. One signal ends these requests.
-    blocked_members: Vec<Arc<Replies<StreamEvent>>>,
-    last_yielded: TicketId,
+    /// The sequence numbers of an ordered stream's last record that was yielded, and of the last one before a signal to flush.
+    last_yielded: u64,
+    last_flushed: u64,
     /// True if a record was yielded since the last signal to flush.
     has_unflushed: bool,
 }
@@ -261,18 +259,14 @@ struct State {
 impl State {
     /// The signal follows the queued records, so that one flush covers them too.
     fn is_flush_due(&self) -> bool {
-        let is_requested = self.flush_requests > 0 || !self.blocked_members.is_empty();
-        is_requested && self.has_unflushed && self.queued.is_empty()
+        self.flush_requests > 0 && self.has_unflushed && self.queued.is_empty()
     }
 
     fn take_flush(&mut self) -> bool {
         if !self.is_flush_due() {
             return false;
         }
-        self.has_unflushed = false;
-        for member in self.blocked_members.drain(..) {
-            member.send(StreamEvent::Flush(self.last_yielded));
-        }
+        (self.has_unflushed, self.last_flushed) = (false, self.last_yielded);
         true
     }
 }
@@ -348,21 +342,12 @@ impl StreamSender {
 
     /// Returns the sequence number of the record that the application got last.
     pub(crate) fn last_yielded(&self) -> u64 {
-        self.0.lock().last_yielded.sequence
+        self.0.lock().last_yielded
     }
 
-    /// Requests one flush of an ordered stream. The member gets [`StreamEvent::Flush`] when the application has the signal.
-    pub(crate) fn request_one_flush(&self, member: &Arc<Replies<StreamEvent>>) {
-        let mut state = self.0.lock();
-        state.blocked_members.push(Arc::clone(member));
-        self.0.unlock_and_signal(state);
-    }
-
-    /// Withdraws that request. Returns false if it is too late.
-    pub(crate) fn withdraw_request(&self, member: &Arc<Replies<StreamEvent>>) -> bool {
-        let members = &mut self.0.lock().blocked_members;
-        let found = members.iter().position(|other| Arc::ptr_eq(other, member));
-        found.map(|index| members.swap_remove(index)).is_some()
+    /// Returns the sequence number of the last record that the application had at a signal to flush.
+    pub(crate) fn last_flushed(&self) -> u64 {
+        self.0.lock().last_flushed
     }
 
     /// Enqueues records of an ordered stream.

@@ -9,7 +9,7 @@ use keyway_core::Timestamp;
 use super::PauseTarget;
 use crate::api::errors::stop::CommitError;
 use crate::api::hooks::{self, Prepared, SendRequest};
-use crate::api::stream::StreamEvent;
+use crate::api::stream::StreamAck;
 use crate::base::replies::Replies;
 use crate::cluster::Response;
 use crate::config::limits::Change;
@@ -35,7 +35,7 @@ pub(crate) enum Inbound {
     /// The application sends outputs without an input record.
     Send(SendRequest),
     /// The application acknowledges a record of an ordered stream.
-    Stream(StreamEvent),
+    Ack(StreamAck),
     /// The user pauses partitions.
     Pause(PauseTarget),
     /// The user resumes partitions.

@@ -158,9 +158,9 @@ impl<C: Cluster> Member<C> {
                     self.stop_on_error(result, now);
                 }
                 Inbound::Send(request) => self.writes.queue_standalone(request),
-                Inbound::Stream(event) => {
+                Inbound::Ack(ack) => {
                     self.writes
-                        .on_stream_event(&mut self.core, &self.cx, event, now);
+                        .on_stream_ack(&mut self.core, &self.cx, ack, now);
                 }
                 Inbound::Pause(target) => self.set_paused(&target, true, now),
                 Inbound::Resume(target) => self.set_paused(&target, false, now),
@@ -260,9 +260,8 @@ impl<C: Cluster> Member<C> {
             self.handlers.withdraw_cancelled_from_streams();
         }
         let is_leaving = self.membership.is_revoking() || self.shutdown.is_in_progress();
-        self.handlers.request_flush_of_streams(is_leaving);
-        self.writes
-            .request_flush_if_blocked(&self.core, &self.cx, now);
+        let needs_acks = is_leaving || self.writes.needs_stream_acks(&self.core, &self.cx);
+        self.handlers.request_flush_of_streams(needs_acks);
     }
 
     /// A member that is shutting down leaves unread records to the partition's next owner.

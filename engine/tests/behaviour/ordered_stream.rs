@@ -16,7 +16,7 @@ use keyway::{
 };
 
 use super::status_helpers::{assert_conflict, json_of};
-use super::streams::{Flusher, one_attempt_builder, poll};
+use super::streams::{one_attempt_builder, poll};
 use super::world::{SECOND, base_builder, committed_offset, engine};
 
 struct Pipeline {
@@ -253,83 +253,17 @@ fn only_full_buffers_request_a_flush() {
     }
 }
 
+/// A pipeline may upload only its largest table at each request, so the last flush need not free a buffer.
 #[test]
-fn next_request_waits_for_the_last_flush() {
-    type Rows = Vec<(Record, Ack)>;
-    let endings: [fn(&mut Pipeline, &mut Rows); 3] = [
-        |_, uploading| uploading.pop().expect("a row").1.done(),
-        |pipeline, _| _ = pipeline.engine.advance(SECOND),
-        |pipeline, _| _ = pipeline.engine.feed_all("t", 2, [("d", ""); 200]),
-    ];
-    for (number, end) in endings.into_iter().enumerate() {
-        let builder = base_builder().partition_buffer(100);
-        let mut pipeline = Pipeline::start(builder, &"ab".repeat(500));
-        let mut uploading = pipeline.gather();
+fn uploads_can_overlap() {
+    let rate = Rate::per_second(100_000);
+    for builder in [base_builder(), base_builder().rate(rate)] {
+        let mut pipeline = Pipeline::start(builder.partition_buffer(100), &"ab".repeat(500));
+        pipeline.engine.advance(SECOND);
+        let _uploading = pipeline.gather();
         assert!(pipeline.wants_flush());
-        pipeline
-            .engine
-            .feed("t", 1, "c", "")
-            .advance(SECOND * 9 / 2);
+        pipeline.engine.feed("t", 1, "c", "");
         let _live = pipeline.gather();
-        assert!(!pipeline.wants_flush());
-        end(&mut pipeline, &mut uploading);
-        let _more = pipeline.gather();
-        assert!(pipeline.wants_flush(), "ending {number}");
-    }
-}
-
-#[test]
-fn uploads_overlap_behind_a_rate_limit() {
-    let builder = base_builder()
-        .partition_buffer(100)
-        .rate(Rate::per_second(100_000));
-    let mut pipeline = Pipeline::start(builder, &"ab".repeat(500));
-    pipeline.engine.advance(SECOND);
-    let _uploading = pipeline.gather();
-    assert!(pipeline.wants_flush());
-    pipeline.engine.feed("t", 1, "c", "");
-    let _live = pipeline.gather();
-    assert!(pipeline.wants_flush());
-}
-
-#[test]
-fn partial_flush_is_followed_by_a_request() {
-    let mut pipeline = Pipeline::start(base_builder().partition_buffer(100), &"ab".repeat(500));
-    let mut rows = pipeline.gather();
-    assert!(pipeline.wants_flush());
-    pipeline.engine.advance(SECOND / 10);
-    rows.remove(0).1.done();
-    pipeline.engine.feed("t", 1, "c", "");
-    let _live = pipeline.gather();
-    assert!(!pipeline.wants_flush());
-    pipeline.engine.advance(SECOND / 10);
-    assert!(pipeline.wants_flush());
-}
-
-#[test]
-fn revoke_does_not_wait_for_the_last_flush() {
-    let mut pipeline = Pipeline::start(base_builder().partition_buffer(100), &"ab".repeat(500));
-    let _uploading = pipeline.gather();
-    assert!(pipeline.wants_flush());
-    pipeline.engine.feed("t", 1, "c", "");
-    let (_, ack) = pipeline.gather().pop().expect("a row");
-    Flusher::at_request(&pipeline.records, vec![ack]);
-    assert_eq!(pipeline.engine.revoke("t", 1).now(), Duration::ZERO);
-    assert_eq!(committed_offset(&pipeline.engine, 1), Some(1));
-}
-
-#[test]
-fn request_does_not_wait_for_an_older_flush() {
-    let mut pipeline = Pipeline::start(base_builder().partition_buffer(100), &"a".repeat(1_000));
-    let _lost = pipeline.gather();
-    assert!(pipeline.wants_flush());
-    pipeline.engine.advance(5 * SECOND);
-    for _ in 0..2 {
-        pipeline.engine.feed("t", 1, "b", "");
-        pipeline
-            .gather()
-            .into_iter()
-            .for_each(|(_, ack)| ack.done());
         assert!(pipeline.wants_flush());
     }
 }

@@ -174,7 +174,19 @@ fn revoke_requests_a_flush() {
     ];
     engine.advance(SECOND);
     assert!(!is_flush_requested(&records));
-    Flusher::at_request(&records, pending.map(|(_, ack)| ack).into());
+    let requested = records.flush_requested();
+    let mut flush = Box::pin(async {
+        requested.await;
+        pending.into_iter().for_each(|(_, ack)| ack.done());
+    });
+    let flusher = Arc::new(Flusher(Mutex::new(None)));
+    assert!(
+        flush
+            .as_mut()
+            .poll(&mut Context::from_waker(&Arc::clone(&flusher).into()))
+            .is_pending()
+    );
+    *flusher.0.lock().expect("not poisoned") = Some(flush);
     engine.revoke("t", 0);
     assert_eq!(
         (committed_offset(&engine, 0), engine.now()),
@@ -184,27 +196,7 @@ fn revoke_requests_a_flush() {
 }
 
 /// Runs a future when it is woken.
-pub(crate) struct Flusher(Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>);
-
-impl Flusher {
-    /// Acknowledges these records at the next request to flush, even while the test waits for the engine.
-    pub(crate) fn at_request(records: &RecordStream, acks: Vec<Ack>) {
-        let requested = records.flush_requested();
-        let mut flush = Box::pin(async {
-            requested.await;
-            acks.into_iter().for_each(Ack::done);
-        });
-        let flusher = Arc::new(Self(Mutex::new(None)));
-        let waker = Arc::clone(&flusher).into();
-        assert!(
-            flush
-                .as_mut()
-                .poll(&mut Context::from_waker(&waker))
-                .is_pending()
-        );
-        *flusher.0.lock().expect("not poisoned") = Some(flush);
-    }
-}
+struct Flusher(Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>);
 
 impl Wake for Flusher {
     fn wake(self: Arc<Self>) {

@@ -6,17 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::api::outcome::Outcome;
 use crate::base::replies::Replies;
 
-/// What the application has done. The member receives these in the order in which they happened.
+/// The response to one record of an ordered stream.
 #[derive(Debug)]
-pub(crate) enum StreamEvent {
-    /// It has responded to a record.
-    Ack(TicketId, Outcome),
-    /// It has received the signal to flush, and the records up to this one.
-    Flush(TicketId),
+pub(crate) struct StreamAck {
+    pub(crate) id: TicketId,
+    pub(crate) outcome: Outcome,
 }
 
 /// Identifies one delivery of a record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct TicketId {
     /// Counts the stream's deliveries, from 1.
     pub(crate) sequence: u64,
@@ -27,13 +25,13 @@ pub(crate) struct TicketId {
 /// What the records of a lane share, from one rewind to the next.
 #[derive(Debug)]
 pub(crate) struct LaneChannel {
-    replies: Replies<StreamEvent>,
+    replies: Replies<StreamAck>,
     /// Set by the first record that has to run again, so that no queued one passes it before the member knows.
     is_closed: AtomicBool,
 }
 
 impl LaneChannel {
-    pub(crate) fn new(replies: Replies<StreamEvent>) -> Arc<Self> {
+    pub(crate) fn new(replies: Replies<StreamAck>) -> Arc<Self> {
         Arc::new(Self {
             replies,
             is_closed: AtomicBool::new(false),
@@ -67,8 +65,9 @@ impl Ticket {
         ) {
             self.channel.is_closed.store(true, Ordering::Relaxed);
         }
-        self.channel
-            .replies
-            .send(StreamEvent::Ack(self.id, outcome));
+        self.channel.replies.send(StreamAck {
+            id: self.id,
+            outcome,
+        });
     }
 }

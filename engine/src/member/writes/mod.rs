@@ -28,7 +28,7 @@ use crate::api::dead_letters::Origin;
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::SendRequest;
 use crate::api::record::Message;
-use crate::api::stream::StreamEvent;
+use crate::api::stream::StreamAck;
 use crate::api::trace::OpenSpan;
 use crate::base::replies::Replies;
 use crate::cluster::Cluster;
@@ -60,7 +60,7 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    pub(crate) fn new(settings: &Settings, stream_events: Replies<StreamEvent>) -> Self {
+    pub(crate) fn new(settings: &Settings, stream_acks: Replies<StreamAck>) -> Self {
         Self {
             group_id: settings
                 .client
@@ -74,7 +74,7 @@ impl Writes {
             commit_span: None,
             commit_hooks: CommitHooks::new(settings.hooks.commit_outputs.clone()),
             commit_waiters: Vec::new(),
-            stream: OrderedStream::of(settings, stream_events),
+            stream: OrderedStream::of(settings, stream_acks),
             output_errors: OutputErrors::default(),
             dead_letter_errors: DeadLetterErrors::default(),
             metadata_loss: MetadataLoss::new(settings),

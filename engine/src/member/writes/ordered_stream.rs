@@ -8,7 +8,6 @@
 //! is attached to its record, which is reported as not sent. The worker then returns that outcome for the rerun, so it has the
 //! same effect as a handler's.
 
-mod flush_request;
 mod overdue;
 
 use std::sync::{Arc, Weak};
@@ -19,12 +18,11 @@ use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, TaskRef, Timestamp};
 use keyway_offsets::Offset;
 use slab::Slab;
 
-use self::flush_request::{FlushRequest, Need};
 use self::overdue::OverdueAcks;
 use super::Writes;
 use crate::api::outcome::Outcome;
 use crate::api::record::{Message, Record, SharedRecord};
-use crate::api::stream::{LaneChannel, StreamEvent, StreamSender, Ticket, TicketId};
+use crate::api::stream::{LaneChannel, StreamAck, StreamSender, Ticket};
 use crate::base::replies::Replies;
 use crate::cluster::notify::notify_observer;
 use crate::config::resolved::Settings;
@@ -38,7 +36,7 @@ const REWOUND: &str = "the ordered stream rewinds the record's key";
 
 pub(super) struct OrderedStream {
     sender: Arc<StreamSender>,
-    replies: Replies<StreamEvent>,
+    replies: Replies<StreamAck>,
     /// By ticket.
     unacked: Slab<Unacked>,
     /// The core reuses its lane indexes, which bounds this.
@@ -49,8 +47,6 @@ pub(super) struct OrderedStream {
     acknowledged: Vec<Acknowledged<Message>>,
     /// The assignments whose fetches the core has paused.
     paused: HashMap<PartitionSlot, Option<Epoch>>,
-    /// By slot, the sequence number of the record that was sent last.
-    last_sent: Vec<u64>,
     /// True if a rate limit or a delay can fill the buffers, which no flush would relieve.
     is_throttled: bool,
     /// True if records can wait for timers of their own, so that the oldest one of a blocked partition is out alone.
@@ -58,7 +54,6 @@ pub(super) struct OrderedStream {
     /// For a partition that its hole map has blocked, the oldest record, and its sequence number if a flush can complete it. An
     /// entry saves a search, and is removed when that record is sent or rejected.
     oldest: HashMap<PartitionSlot, (Offset, Option<u64>)>,
-    flush_request: FlushRequest,
     overdue: OverdueAcks,
 }
 
@@ -85,19 +80,15 @@ impl Writes {
     }
 
     /// Call it while the core has no pending send. Successes wait for [`Writes::apply_stream_acks`].
-    pub(crate) fn on_stream_event(
+    pub(crate) fn on_stream_ack(
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
-        event: StreamEvent,
+        ack: StreamAck,
         now: Timestamp,
     ) {
-        let Some(stream) = &mut self.stream else {
-            return;
-        };
-        match event {
-            StreamEvent::Ack(id, outcome) => stream.on_ack(core, cx, id, outcome, now),
-            StreamEvent::Flush(last) => stream.flush_request.on_flush(last, &stream.unacked, now),
+        if let Some(stream) = &mut self.stream {
+            stream.on_ack(core, cx, ack, now);
         }
     }
 
@@ -126,21 +117,15 @@ impl Writes {
         })
     }
 
-    pub(crate) fn request_flush_if_blocked(
-        &mut self,
-        core: &EngineCore,
-        cx: &Context,
-        now: Timestamp,
-    ) {
-        if let Some(stream) = &mut self.stream {
-            let need = stream.need(core, cx);
-            stream.flush_request.update(need, now);
-        }
+    pub(crate) fn needs_stream_acks(&mut self, core: &EngineCore, cx: &Context) -> bool {
+        self.stream
+            .as_mut()
+            .is_some_and(|it| it.needs_acks(core, cx))
     }
 }
 
 impl OrderedStream {
-    pub(super) fn of(settings: &Settings, replies: Replies<StreamEvent>) -> Option<Self> {
+    pub(super) fn of(settings: &Settings, replies: Replies<StreamAck>) -> Option<Self> {
         let route = settings
             .routes
             .iter()
@@ -153,7 +138,6 @@ impl OrderedStream {
         ];
         let sender = route.needs.stream.clone()?;
         Some(Self {
-            flush_request: FlushRequest::new(Arc::clone(&sender), replies.clone()),
             overdue: OverdueAcks::new(route.stuck_after),
             sender,
             replies,
@@ -163,7 +147,6 @@ impl OrderedStream {
             outgoing: Vec::new(),
             acknowledged: Vec::new(),
             paused: HashMap::default(),
-            last_sent: Vec::new(),
             is_throttled: rates.iter().any(Option::is_some) || !route.overload.delay.is_zero(),
             has_timed_lanes: route.rates.key.is_some() || !route.overload.delay.is_zero(),
             oldest: HashMap::default(),
@@ -204,14 +187,9 @@ impl OrderedStream {
         sending.payload = Message::Shared(Arc::clone(&shared));
         let record = Record::new(Message::Shared(shared), &at, fence, Arc::clone(&cx.shared));
         let id = self.sender.next_ticket(self.unacked.vacant_key());
-        let sequence = id.sequence;
-        if self.last_sent.len() <= at.slot.index() {
-            self.last_sent.resize(at.slot.index() + 1, 0);
-        }
-        self.last_sent[at.slot.index()] = sequence;
         self.unacked.insert(Unacked {
             sending,
-            sequence,
+            sequence: id.sequence,
             yielded_at: Timestamp::NEVER,
         });
         let ticket = Ticket {
@@ -231,14 +209,12 @@ impl OrderedStream {
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
-        id: TicketId,
-        outcome: Outcome,
+        StreamAck { id, outcome }: StreamAck,
         now: Timestamp,
     ) {
         let Some(Unacked { mut sending, .. }) = self.unacked.try_remove(id.index) else {
             return;
         };
-        self.flush_request.on_ack(id.sequence, now);
         let is_skipped = matches!(outcome, Outcome::Skip);
         match outcome {
             Outcome::Done | Outcome::Skip => {}
@@ -309,42 +285,23 @@ impl OrderedStream {
         Some(result)
     }
 
-    /// A flush is needed if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
-    fn need(&mut self, core: &EngineCore, cx: &Context) -> Need {
+    /// Returns true if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
+    fn needs_acks(&mut self, core: &EngineCore, cx: &Context) -> bool {
         let (buffered, running) = core.load();
         if running > 0 {
-            return Need::Never;
+            return false;
         }
-        let paused = self.paused.iter();
-        let paused = paused.filter(|(slot, epoch)| {
-            cx.slots.epoch(**slot) == **epoch && core.has_writes_in_flight(**slot)
+        let is_paused = self.paused.iter().any(|(&slot, &epoch)| {
+            cx.slots.epoch(slot) == epoch && core.has_writes_in_flight(slot)
         });
-        let last_of_paused = paused
-            .map(|(slot, _)| self.last_sent.get(slot.index()).copied().unwrap_or(0))
-            .max();
-        let is_uncovered =
-            last_of_paused.is_some_and(|sequence| !self.flush_request.has_covered(sequence));
-        let fills_buffer = (core.is_full() || last_of_paused.is_some())
+        let fills_buffer = (core.is_full() || is_paused)
             && (!self.is_throttled || 2 * self.unacked.len() >= buffered);
         let fills_window = self.blocked_lanes > 0 && buffered > self.unacked.len();
-        // A rate limit or a delay releases records one by one, which hides whether the last flush has covered enough.
-        let is_urgent = if self.is_throttled {
-            fills_buffer || fills_window
-        } else {
-            core.is_full() || is_uncovered
-        };
-        if is_urgent {
-            return Need::Now;
-        }
         let mut blocking = core.records_blocking_maps();
-        if fills_buffer
+        fills_buffer
             || fills_window
             || (!self.has_timed_lanes
                 && blocking.any(|(slot, offset)| self.awaits_flush(slot, offset)))
-        {
-            return Need::AfterLastFlush;
-        }
-        Need::Never
     }
 
     /// Returns true if a partition's oldest record is out, is no retry, and has not been in a requested flush.
@@ -364,7 +321,7 @@ impl OrderedStream {
                 sequence
             }
         };
-        sequence.is_some_and(|sequence| !self.flush_request.has_covered(sequence))
+        sequence.is_some_and(|sequence| sequence > self.sender.last_flushed())
     }
 
     fn forget_if_oldest(&mut self, at: &TaskRef) {
