@@ -433,8 +433,12 @@ END $$ LANGUAGE plpgsql;
 
 IF is_hidden AND installed = 3 THEN
     -- 0.1.7 has set no path, so that table came later. A history that names it would now look like a restore.
+    -- One that names a replaced copy of this schema does show a restore.
     UPDATE receipt_names SET history = regexp_replace(history, '/[0-9]+', '/' || 'receipts'::regclass::oid)
-    WHERE split_part(history, '/', 2) IN (SELECT oid::text FROM pg_class WHERE relname = 'receipts' AND oid <> 'receipts'::regclass);
+    WHERE split_part(history, '/', 2) IN (
+        SELECT oid::text FROM pg_class WHERE relname = 'receipts'
+        AND relnamespace NOT IN (SELECT relnamespace FROM pg_class WHERE relname = 'receipt_names')
+    );
     RAISE WARNING 'if your own table receipts or floors is on the service''s search_path, claims went into it: delete those rows, and check for records that were applied twice';
 ELSIF is_hidden THEN
     -- This saves changing the path in each call.

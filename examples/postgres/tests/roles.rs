@@ -162,6 +162,24 @@ fn upgrade_leaves_a_later_table_and_reports_no_restore() {
 }
 
 #[test]
+fn upgrade_reports_a_restore_beside_the_replaced_schema() {
+    let server = Postgres::dedicated();
+    let session = session_with_own_schema(&server);
+    let (schema_0_1_7, _) = SCHEMA_0_1_7.split_once("CREATE TABLE accounts").unwrap();
+    let restore = format!(
+        "{schema_0_1_7} SELECT register_receipts('n', 'g');
+         RESET ROLE; ALTER SCHEMA keyway RENAME TO damaged; CREATE SCHEMA keyway AUTHORIZATION service; SET ROLE service;
+         SET search_path = keyway; {schema_0_1_7} SET search_path = public, keyway;
+         ALTER FUNCTION keyway_receipts(text[]) RESET ALL; ALTER FUNCTION confirm_receipts(text) RESET ALL;
+         INSERT INTO receipt_names SELECT * FROM damaged.receipt_names"
+    );
+    session.query(&restore).unwrap();
+    assert!(is_restored(&session));
+    session.query(SCHEMA).unwrap();
+    assert!(is_restored(&session));
+}
+
+#[test]
 fn upgrade_keeps_what_the_owner_has_changed() {
     let server = Postgres::dedicated();
     let session = session_with_own_schema(&server);
