@@ -450,6 +450,15 @@ impl Bernoulli {
     }
 }
 
+/// Returns true for a failure that a broken child or replica could have caused. Overload, a postponement and a rejection are
+/// deliberate responses.
+fn is_retryable_failure(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Failed(_) | Outcome::Retry { .. } | Outcome::RetryAfter(..)
+    )
+}
+
 /// Returns the error of a call that has outlasted `--handler-timeout`.
 fn timeout_error(timeout: Duration, hint: &str) -> keyway::Reason {
     let text = format!("no response within {timeout:?} (--handler-timeout){hint}");

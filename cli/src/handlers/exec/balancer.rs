@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use keyway::Outcome;
 
+use crate::handlers::is_retryable_failure;
 use crate::handlers::record_map::{RecordId, RecordMap};
 
 /// A flaky dependency also gives evidence, but rarely a streak of this many calls.
@@ -215,7 +216,7 @@ impl Balancer {
                 if let Some(record) = self.failed.remove(*id) {
                     record.first_call.record_success();
                 }
-            } else if counts_against_child(outcome) {
+            } else if is_retryable_failure(outcome) {
                 failed.push(*id);
             }
         }
@@ -273,11 +274,6 @@ impl Balancer {
             (recent.trial_calls, recent.checked_at) = (recent.trial_calls.saturating_add(1), now);
         }
     }
-}
-
-/// Returns true for a failure that a broken child could have caused. A delay is deliberate, as when a child polls for a result.
-fn counts_against_child(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Failed(_) | Outcome::Retry { after: None })
 }
 
 #[cfg(test)]

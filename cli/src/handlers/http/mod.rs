@@ -41,7 +41,7 @@ pub(crate) use self::tls::TlsOptions;
 use self::unanswered::Unanswered;
 use super::batch::Batch;
 use super::request::Requests;
-use super::{Concurrency, External, OnSuccess, Settings, tombstones};
+use super::{Concurrency, External, OnSuccess, Settings, is_retryable_failure, tombstones};
 pub(super) use crate::http::client::{MISSING_SCHEME, url};
 
 /// Max bytes quoted from an error response. Quoting is opt-in, since a server may echo the record that it rejects.
@@ -253,15 +253,6 @@ fn advice(head: &Parts) -> String {
         }
         _ => String::new(),
     }
-}
-
-/// Returns true for a failure that a broken replica could have caused. Overload, a postponement and a rejection are deliberate
-/// responses.
-fn is_retryable_failure(outcome: &Outcome) -> bool {
-    matches!(
-        outcome,
-        Outcome::Failed(_) | Outcome::Retry { .. } | Outcome::RetryAfter(..)
-    )
 }
 
 #[cfg(test)]

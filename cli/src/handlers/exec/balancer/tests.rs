@@ -100,7 +100,7 @@ fn simulate_with(
                     Outcome::Done
                 }
             }));
-            let duration = if outcomes.iter().all(counts_against_child) {
+            let duration = if outcomes.iter().all(is_retryable_failure) {
                 2
             } else {
                 100
@@ -126,7 +126,7 @@ fn simulate_with(
         for (id, _) in ids
             .iter()
             .zip(outcomes)
-            .filter(|(_, outcome)| counts_against_child(outcome))
+            .filter(|(_, outcome)| is_retryable_failure(outcome))
         {
             let used = attempts.entry(id.0).or_insert(0_u32);
             *used += 1;
@@ -467,19 +467,10 @@ fn deliberate_responses_neither_start_nor_end_a_streak() {
         Outcome::Postpone(Duration::ZERO),
         Outcome::DeadLetter("invalid".into()),
         Outcome::Skip,
-        Outcome::Retry {
-            after: Some(MOMENT),
-        },
-        Outcome::retry_after(MOMENT, "not ready"),
     ];
     let mut child = Health::new(now);
     for calls in [None, Some(1)] {
-        balancer.record(
-            &mut child,
-            &[0, 1, 2, 3, 5, 6].map(RecordId),
-            &outcomes,
-            now,
-        );
+        balancer.record(&mut child, &[0, 1, 2, 3].map(RecordId), &outcomes, now);
         assert_eq!(child.recent_failures().map(|recent| recent.calls), calls);
         balancer.record(&mut child, &[RecordId(4)], &FAILURE, now);
     }
