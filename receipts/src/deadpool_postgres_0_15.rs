@@ -41,7 +41,7 @@ use tokio::time::timeout;
 
 use crate::driver::{
     Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error,
-    was_write_rejected_within,
+    needs_read_only_check,
 };
 use crate::owner::is_serializable;
 use crate::{Executor, Receipts};
@@ -81,7 +81,7 @@ impl HealthCheck {
         metrics: &Metrics,
     ) -> Result<(), HookError> {
         let taken_at = metrics.recycled.unwrap_or(metrics.created);
-        let may_be_read_only = was_write_rejected_within(taken_at.elapsed());
+        let may_be_read_only = needs_read_only_check(metrics.age(), taken_at.elapsed());
         if taken_at.elapsed() < PING_AFTER && !may_be_read_only {
             return Ok(());
         }

@@ -22,12 +22,15 @@ pub(crate) const SHOW_READ_ONLY: &str = "SHOW transaction_read_only";
 /// before reuse. It accepts new ones unchecked: sqlx would hide the error, and a shared pool could not read.
 static WRITE_REJECTED_AT: Mutex<Option<Instant>> = Mutex::new(None);
 
-/// Returns true if a read-only server has rejected a write within this time.
-pub(crate) fn was_write_rejected_within(time: Duration) -> bool {
+/// A younger connection is kept unchecked. Otherwise each failed call would open a new one while the server stays read-only.
+const MIN_AGE_TO_REPLACE: Duration = Duration::from_secs(5);
+
+/// Returns true if a connection of this age is due for a check, since a write was rejected within this `time`.
+pub(crate) fn needs_read_only_check(age: Duration, time: Duration) -> bool {
     let at = *WRITE_REJECTED_AT
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
-    at.is_some_and(|at| at.elapsed() <= time)
+    age >= MIN_AGE_TO_REPLACE && at.is_some_and(|at| at.elapsed() <= time)
 }
 
 /// The pruner's executor. It is private, so that no claim can run on a pool.

@@ -37,7 +37,7 @@ use tokio::time::timeout;
 
 use crate::driver::{
     Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error,
-    was_write_rejected_within,
+    needs_read_only_check,
 };
 use crate::owner::is_serializable;
 use crate::{Executor, Receipts};
@@ -63,7 +63,7 @@ pub fn pool(url: &str, concurrency: u32) -> Result<PgPool, Error> {
 }
 
 async fn is_reusable(connection: &mut PgConnection, age: Duration) -> Result<bool, Error> {
-    if !was_write_rejected_within(age) {
+    if !needs_read_only_check(age, age) {
         return Ok(true);
     }
     let row = sqlx::Executor::fetch_one(connection, SHOW_READ_ONLY).await?;

@@ -34,6 +34,7 @@ impl Held {
 pub(crate) struct Proxy {
     pub(crate) port: u16,
     server_port: AtomicU16,
+    connections: AtomicU64,
     transactions: AtomicU64,
     /// Connections of an earlier generation are silent.
     generation: AtomicU64,
@@ -46,6 +47,7 @@ impl Proxy {
         let proxy = Arc::new(Self {
             port: listener.local_addr().unwrap().port(),
             server_port: AtomicU16::new(server_port),
+            connections: AtomicU64::new(0),
             transactions: AtomicU64::new(0),
             generation: AtomicU64::new(0),
             wanted: Mutex::default(),
@@ -53,6 +55,7 @@ impl Proxy {
         let shared = Arc::clone(&proxy);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
+                shared.connections.fetch_add(1, SeqCst);
                 let server_port = shared.server_port.load(SeqCst);
                 if let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)) {
                     let (client, server) = (Arc::new(client), Arc::new(server));
@@ -81,6 +84,11 @@ impl Proxy {
     /// Sends new connections to another server, as a changed DNS entry does. The open ones stay.
     pub(crate) fn redirect(&self, server_port: u16) {
         self.server_port.store(server_port, SeqCst);
+    }
+
+    /// Returns the number of connections that clients have opened.
+    pub(crate) fn connections(&self) -> u64 {
+        self.connections.load(SeqCst)
     }
 
     /// Returns the number of transactions that the server has committed or rolled back.

@@ -1,6 +1,6 @@
 //! A pool replaces its connections to a read-only server, which never closes them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use deadpool_postgres::Manager;
 use keyway::{Failure, Outcome};
@@ -72,9 +72,17 @@ fn verify<P, C>(
         session.query(terminate).unwrap();
         until_writes_fail();
         assert_eq!(on_each_connection("SELECT"), [], "a shared pool can read");
-        until_writes_fail();
+        let (before, began_at) = (proxy.connections(), Instant::now());
+        (0..20).for_each(|_| until_writes_fail());
+        let per_slot = (proxy.connections() - before) / u64::from(CONNECTIONS);
+        assert!(
+            per_slot <= 1 + began_at.elapsed().as_secs() / 5,
+            "{per_slot}"
+        );
         proxy.redirect(primary.port());
-        assert_eq!(on_each_connection(WRITE), []);
+        wait::until("all writes to succeed", TIMEOUT, || {
+            on_each_connection(WRITE).is_empty().then_some(())
+        });
     }
 }
 
