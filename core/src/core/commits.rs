@@ -80,7 +80,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
         }
         let draft = draft?;
-        if draft.is_blocked_by_map {
+        if draft.is_blocked {
             self.roll_back_uncommittable(now);
         }
         self.commit_handler().send_plan(draft, now)
