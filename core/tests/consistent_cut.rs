@@ -140,30 +140,3 @@ fn transaction_ends_before_rolled_back_record() {
     fixture.respond(CommitAnswer::Stored);
     assert!(fixture.core.is_empty() && fixture.core.is_all_clean());
 }
-
-/// Later records can't be committed without the rolled-back one, which can't start while they use up the output capacity.
-#[test]
-fn rolled_back_record_gets_output_capacity() {
-    for first_transaction_bytes in [None, Some(100)] {
-        let mut config = pool(4);
-        config.commit.transactional = true;
-        config.buffers.output_bytes = 400;
-        config.first_transaction_bytes = first_transaction_bytes;
-        let mut fixture = fixture(config);
-        fixture.arrive(&[(1, "a"), (2, "b"), (3, "c")]);
-        fixture.stage(&[1], 1);
-        fixture.advance_clock(COMMIT_INTERVAL);
-        fixture.reject(1);
-        fixture.stage(&[2, 3], 200);
-        for _ in 0..10 {
-            fixture.advance_clock(RETRY_DELAY);
-            if fixture.open_transaction.is_some() {
-                fixture.respond(CommitAnswer::Stored);
-            }
-            for offset in fixture.offsets_being_sent() {
-                fixture.hold_back_outputs(offset);
-            }
-        }
-        assert_eq!(fixture.running(), [1, 2, 3], "{first_transaction_bytes:?}");
-    }
-}

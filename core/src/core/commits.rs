@@ -80,7 +80,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
         }
         let draft = draft?;
-        if draft.is_blocked {
+        if draft.is_blocked_by_map {
             self.roll_back_uncommittable(now);
         }
         self.commit_handler().send_plan(draft, now)

@@ -167,8 +167,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Rolls back staged records that can't be committed, once they use up the output capacity. The freed capacity lets
-    /// the record start that they wait for: a rolled-back one, or the lowest incomplete one, whose completion shortens the map.
+    /// Rolls back staged records that don't fit into the hole map, once they use up the output capacity. The freed
+    /// capacity lets the lowest incomplete record start, and its completion shortens the map.
     pub(super) fn roll_back_uncommittable(&mut self, now: Timestamp) {
         if self.outputs.are_within_limit() {
             return;

@@ -45,8 +45,8 @@ pub(crate) struct PlanDraft<P> {
     partitions: Vec<PartitionPlan>,
     staged: Vec<Vec<Staged<P>>>,
     /// True if the transaction leaves out staged records for a reason other than its byte limit, such as a full hole
-    /// map or a rolled-back record before them. Those records may have to be rolled back.
-    pub(crate) is_blocked: bool,
+    /// map. Those records may have to be rolled back.
+    pub(crate) is_blocked_by_map: bool,
 }
 
 impl<P> PlanDraft<P> {
@@ -140,8 +140,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             partitions.push(self.plan_partition(slot, progress, &own, rider_only, now));
             staged.push(own);
         }
-        let waits_for_rollback = self.staging.has_rollbacks() && staged.iter().all(Vec::is_empty);
-        if stays_staged && waits_for_rollback {
+        if stays_staged && self.staging.has_rollbacks() && staged.iter().all(Vec::is_empty) {
             // All staged records wait behind a rolled-back record. Without a backoff, a revoke or shutdown would repeat
             // this empty transaction in a busy loop.
             let retry_at = now.after(self.config.backoff);
@@ -153,13 +152,13 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         }
         self.commits.set_has_changes(left_dirty);
         // Records left staged only because of the size limit go with a later transaction and need no rollback.
-        let is_blocked = stays_staged
-            && (size_bound == StageOrder::END || partitions.is_empty() || waits_for_rollback);
+        let is_blocked_by_map =
+            stays_staged && (size_bound == StageOrder::END || partitions.is_empty());
         Some(PlanDraft {
             reason,
             partitions,
             staged,
-            is_blocked,
+            is_blocked_by_map,
         })
     }
 
