@@ -281,11 +281,27 @@ fn hole_map_bounds_the_unacknowledged_records() {
 /// Returns a pipeline whose hole map covers ten of its hundred records.
 fn compacted(builder: Builder) -> Pipeline {
     let mut pipeline = Pipeline::start(builder, "");
-    for key in 0..100 {
-        let record = TestRecord::new("t", 0).key([key]).after_gap(5_500);
-        pipeline.engine.feed_record(record);
-    }
+    feed_compacted(&mut pipeline.engine, 0);
     pipeline
+}
+
+fn feed_compacted(engine: &mut TestEngine, partition: i32) {
+    for key in 0..100 {
+        engine.feed_record(TestRecord::new("t", partition).key([key]).after_gap(5_500));
+    }
+}
+
+#[test]
+fn full_hole_maps_share_their_flushes() {
+    let mut pipeline = compacted(base_builder());
+    let uploading = pipeline.gather();
+    assert!(pipeline.wants_flush());
+    feed_compacted(&mut pipeline.engine, 1);
+    let _next = pipeline.gather();
+    assert!(!pipeline.wants_flush());
+    uploading.into_iter().for_each(|(_, ack)| ack.done());
+    let _more = pipeline.gather();
+    assert!(pipeline.wants_flush());
 }
 
 #[test]

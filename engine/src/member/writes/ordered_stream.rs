@@ -297,16 +297,22 @@ impl OrderedStream {
         let fills_buffer = (core.is_full() || is_paused)
             && (!self.is_throttled || 2 * self.unacked.len() >= buffered);
         let fills_window = self.blocked_lanes > 0 && buffered > self.unacked.len();
-        let mut blocking = core.records_blocking_maps();
-        fills_buffer
-            || fills_window
-            || (!self.has_timed_lanes
-                && blocking.any(|(slot, offset)| self.awaits_flush(slot, offset)))
+        fills_buffer || fills_window || (!self.has_timed_lanes && self.fills_hole_map(core))
     }
 
-    /// Returns true if a partition's oldest record is out, is no retry, and has not been in a requested flush.
-    fn awaits_flush(&mut self, slot: PartitionSlot, offset: Offset) -> bool {
-        let sequence = match self.oldest.get(&slot) {
+    /// Returns true if hole maps block partitions, and no requested flush is under way for any of them. Otherwise each partition
+    /// would get a small flush of its own.
+    fn fills_hole_map(&mut self, core: &EngineCore) -> bool {
+        let blocking = core.records_blocking_maps();
+        let sequences = blocking.filter_map(|(slot, offset)| self.sequence_of_oldest(slot, offset));
+        sequences
+            .min()
+            .is_some_and(|first| first > self.sender.last_flushed())
+    }
+
+    /// Returns the sequence number of a partition's oldest record, if that is out and is no retry.
+    fn sequence_of_oldest(&mut self, slot: PartitionSlot, offset: Offset) -> Option<u64> {
+        match self.oldest.get(&slot) {
             Some(&(known, sequence)) if known == offset => sequence,
             _ => {
                 let mut records = self
@@ -320,8 +326,7 @@ impl OrderedStream {
                 self.oldest.insert(slot, (offset, sequence));
                 sequence
             }
-        };
-        sequence.is_some_and(|sequence| sequence > self.sender.last_flushed())
+        }
     }
 
     fn forget_if_oldest(&mut self, at: &TaskRef) {
