@@ -63,16 +63,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.routes.iter().any(|route| route.has_waiting_lanes())
     }
 
-    /// Returns the oldest incomplete record of each partition whose hole map blocks lanes, while none waits only for its turn.
-    #[doc(hidden)]
-    pub fn records_blocking_maps(&self) -> impl Iterator<Item = (PartitionSlot, Offset)> {
-        let slots = PartitionSlot::range(self.partitions.len()).zip(&self.partitions);
-        let blocked = slots.filter(|(_, partition)| {
-            partition.queue.lanes_behind_map() > 0 && !partition.queue.has_runnable_lanes()
-        });
-        blocked.map(|(slot, partition)| (slot, partition.tracker.base()))
-    }
-
     /// Returns true if nothing will run until another record arrives. Any remaining records are on hold, or blocked
     /// behind one that is.
     pub fn is_idle(&self) -> bool {

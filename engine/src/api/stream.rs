@@ -249,9 +249,8 @@ struct State {
     dropped_by: Option<DroppedBy>,
     /// The number of members that wait for acknowledgements, to revoke partitions or to drain.
     flush_requests: usize,
-    /// The sequence numbers of an ordered stream's last record that was yielded, and of the last one before a signal to flush.
+    /// The sequence number of an ordered stream's last record that was yielded.
     last_yielded: u64,
-    last_flushed: u64,
     /// True if a record was yielded since the last signal to flush.
     has_unflushed: bool,
 }
@@ -263,11 +262,7 @@ impl State {
     }
 
     fn take_flush(&mut self) -> bool {
-        if !self.is_flush_due() {
-            return false;
-        }
-        (self.has_unflushed, self.last_flushed) = (false, self.last_yielded);
-        true
+        self.is_flush_due() && std::mem::take(&mut self.has_unflushed)
     }
 }
 
@@ -343,11 +338,6 @@ impl StreamSender {
     /// Returns the sequence number of the record that the application got last.
     pub(crate) fn last_yielded(&self) -> u64 {
         self.0.lock().last_yielded
-    }
-
-    /// Returns the sequence number of the last record that the application had at a signal to flush.
-    pub(crate) fn last_flushed(&self) -> u64 {
-        self.0.lock().last_flushed
     }
 
     /// Enqueues records of an ordered stream.

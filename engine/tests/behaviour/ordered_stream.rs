@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use keyway::testing::{TestEngine, TestRecord};
+use keyway::testing::TestEngine;
 use keyway::{
     Ack, Builder, Circuit, CommitMode, DeadLetters, Exhausted, Outcome, Output, Rate, Record,
     RecordStream, Retry, Route, StopReason,
@@ -276,64 +276,6 @@ fn hole_map_bounds_the_unacknowledged_records() {
     let mut pipeline = Pipeline::start(builder, &"ab".repeat(35_000));
     let gathered = pipeline.gather();
     assert_eq!((gathered.len(), pipeline.wants_flush()), (54_158, true));
-}
-
-/// Returns a pipeline whose hole map covers ten of its hundred records.
-fn compacted(builder: Builder) -> Pipeline {
-    let mut pipeline = Pipeline::start(builder, "");
-    feed_compacted(&mut pipeline.engine, 0);
-    pipeline
-}
-
-fn feed_compacted(engine: &mut TestEngine, partition: i32) {
-    for key in 0..100 {
-        engine.feed_record(TestRecord::new("t", partition).key([key]).after_gap(5_500));
-    }
-}
-
-#[test]
-fn full_hole_maps_share_their_flushes() {
-    let mut pipeline = compacted(base_builder());
-    let uploading = pipeline.gather();
-    assert!(pipeline.wants_flush());
-    feed_compacted(&mut pipeline.engine, 1);
-    let _next = pipeline.gather();
-    assert!(!pipeline.wants_flush());
-    uploading.into_iter().for_each(|(_, ack)| ack.done());
-    let _more = pipeline.gather();
-    assert!(pipeline.wants_flush());
-}
-
-#[test]
-fn full_hole_map_requests_one_flush() {
-    let mut pipeline = compacted(base_builder());
-    let lost = pipeline.gather();
-    assert_eq!((lost.len(), pipeline.wants_flush()), (10, true));
-    pipeline.engine.feed("t", 1, "a", "").advance(10 * SECOND);
-    let _live = pipeline.gather();
-    assert!(!pipeline.wants_flush());
-}
-
-#[test]
-fn full_hole_map_leaves_a_retry_to_the_timer() {
-    let mut pipeline = compacted(base_builder().retry_delay(SECOND));
-    pipeline.flush_with(2, |_| failed());
-    let retries = pipeline.gather();
-    assert!(!retries.is_empty() && !pipeline.wants_flush());
-    retries.into_iter().for_each(|(_, ack)| ack.done());
-    let _next = pipeline.gather();
-    assert!(pipeline.wants_flush());
-}
-
-#[test]
-fn full_hole_map_waits_for_a_rate_limit() {
-    let mut pipeline = compacted(base_builder().rate(Rate::per_second(1)));
-    let mut rows = Vec::new();
-    while !pipeline.wants_flush() {
-        assert!(pipeline.engine.advance(SECOND).now() < 20 * SECOND);
-        rows.extend(pipeline.gather());
-    }
-    assert_eq!(rows.len(), 10);
 }
 
 #[test]

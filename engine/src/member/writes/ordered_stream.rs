@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
 use keyway_core::internal::Acknowledged;
-use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, TaskRef, Timestamp};
+use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
 use keyway_offsets::Offset;
 use slab::Slab;
 
@@ -49,11 +49,6 @@ pub(super) struct OrderedStream {
     paused: HashMap<PartitionSlot, Option<Epoch>>,
     /// True if a rate limit or a delay can fill the buffers, which no flush would relieve.
     is_throttled: bool,
-    /// True if records can wait for timers of their own, so that the oldest one of a blocked partition is out alone.
-    has_timed_lanes: bool,
-    /// For a partition that its hole map has blocked, the oldest record, and its sequence number if a flush can complete it. An
-    /// entry saves a search, and is removed when that record is sent or rejected.
-    oldest: HashMap<PartitionSlot, (Offset, Option<u64>)>,
     overdue: OverdueAcks,
 }
 
@@ -117,9 +112,9 @@ impl Writes {
         })
     }
 
-    pub(crate) fn needs_stream_acks(&mut self, core: &EngineCore, cx: &Context) -> bool {
+    pub(crate) fn needs_stream_acks(&self, core: &EngineCore, cx: &Context) -> bool {
         self.stream
-            .as_mut()
+            .as_ref()
             .is_some_and(|it| it.needs_acks(core, cx))
     }
 }
@@ -148,8 +143,6 @@ impl OrderedStream {
             acknowledged: Vec::new(),
             paused: HashMap::default(),
             is_throttled: rates.iter().any(Option::is_some) || !route.overload.delay.is_zero(),
-            has_timed_lanes: route.rates.key.is_some() || !route.overload.delay.is_zero(),
-            oldest: HashMap::default(),
         })
     }
 
@@ -165,7 +158,6 @@ impl OrderedStream {
         let (Some(fence), false) = (cx.shared.admit(at.slot, at.epoch), sending.held_back) else {
             return rerun(core, cx, sending, now);
         };
-        self.forget_if_oldest(&at);
         let new_lane = || Lane {
             channel: LaneChannel::new(self.replies.clone()),
             unacked: 0,
@@ -253,7 +245,6 @@ impl OrderedStream {
     ) {
         let (at, record) = (sending.at, sending.payload.into_shared());
         sending.payload = Message::Shared(Arc::clone(&record));
-        self.forget_if_oldest(&at);
         let is_first = self.record_response(at.lane, |lane| lane.record_nack(at.offset, &record))
             == Some(true);
         match nack {
@@ -286,70 +277,30 @@ impl OrderedStream {
     }
 
     /// Returns true if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
-    fn needs_acks(&mut self, core: &EngineCore, cx: &Context) -> bool {
+    fn needs_acks(&self, core: &EngineCore, cx: &Context) -> bool {
         let (buffered, running) = core.load();
         if running > 0 {
             return false;
         }
-        let is_paused = self.paused.iter().any(|(&slot, &epoch)| {
-            cx.slots.epoch(slot) == epoch && core.has_writes_in_flight(slot)
-        });
-        let fills_buffer = (core.is_full() || is_paused)
-            && (!self.is_throttled || 2 * self.unacked.len() >= buffered);
-        let fills_window = self.blocked_lanes > 0 && buffered > self.unacked.len();
-        fills_buffer || fills_window || (!self.has_timed_lanes && self.fills_hole_map(core))
-    }
-
-    /// Returns true if hole maps block partitions, and no requested flush is under way for any of them. Otherwise each partition
-    /// would get a small flush of its own.
-    fn fills_hole_map(&mut self, core: &EngineCore) -> bool {
-        let blocking = core.records_blocking_maps();
-        let sequences = blocking.filter_map(|(slot, offset)| self.sequence_of_oldest(slot, offset));
-        sequences
-            .min()
-            .is_some_and(|first| first > self.sender.last_flushed())
-    }
-
-    /// Returns the sequence number of a partition's oldest record, if that is out and is no retry.
-    fn sequence_of_oldest(&mut self, slot: PartitionSlot, offset: Offset) -> Option<u64> {
-        match self.oldest.get(&slot) {
-            Some(&(known, sequence)) if known == offset => sequence,
-            _ => {
-                let mut records = self
-                    .unacked
-                    .iter()
-                    .map(|(_, record)| (record.sending.at, record.sequence));
-                let found = records.find(|(at, _)| (at.slot, at.offset) == (slot, offset));
-                let found = found
-                    .filter(|(at, _)| self.lanes.get(&at.lane).is_some_and(Lane::has_recovered));
-                let sequence = found.map(|(_, sequence)| sequence);
-                self.oldest.insert(slot, (offset, sequence));
-                sequence
-            }
+        if self.blocked_lanes > 0 && buffered > self.unacked.len() {
+            return true;
         }
-    }
-
-    fn forget_if_oldest(&mut self, at: &TaskRef) {
-        if self
-            .oldest
-            .get(&at.slot)
-            .is_some_and(|(offset, _)| *offset == at.offset)
-        {
-            self.oldest.remove(&at.slot);
+        if self.is_throttled && 2 * self.unacked.len() < buffered {
+            return false;
         }
+        let mut paused = self.paused.iter();
+        core.is_full()
+            || paused.any(|(&slot, &epoch)| {
+                cx.slots.epoch(slot) == epoch && core.has_writes_in_flight(slot)
+            })
     }
 }
 
 impl Lane {
-    /// Returns false while the lane's record is a retry. That waits for the application's timer, or keys that keep failing would
-    /// cut everyone's batches short.
-    fn has_recovered(&self) -> bool {
-        self.window > 1
-    }
-
-    /// Returns true if the lane has recovered from a failure, and fills its window.
+    /// Returns true if the lane has recovered from a failure, and fills its window. A retry waits for the application's timer,
+    /// or keys that keep failing would cut everyone's batches short.
     fn is_blocked(&self) -> bool {
-        self.has_recovered() && self.unacked >= self.window
+        self.window > 1 && self.unacked >= self.window
     }
 
     /// Returns true if this is now the lane's first record that has to run again.
