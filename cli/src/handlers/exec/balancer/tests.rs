@@ -488,3 +488,11 @@ fn healthy_part_of_a_failed_batch_is_no_evidence() {
         assert_eq!(evidence.is_set(), expected);
     }
 }
+
+#[test]
+fn delayed_retry_counts_against_a_child() {
+    let (mut balancer, now) = (Balancer::default(), Instant::now());
+    let (mut child, after) = (Health::new(now), Some(Duration::from_secs(1)));
+    balancer.record(&mut child, &[RecordId(0)], &[Outcome::Retry { after }], now);
+    assert_eq!(child.recent_failures().map(|recent| recent.calls), Some(1));
+}
