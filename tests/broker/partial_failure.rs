@@ -5,15 +5,14 @@ use keyway_tests::world::{WAIT_TIMEOUT, World};
 use keyway_tests::{count, http_service, wait};
 use serde_json::Value;
 
-/// Fills the world's topic with records whose value is `bad` for every tenth key.
+/// The value of a bad record. It is not hexadecimal, or the topic id in a batch's JSON could contain it.
+const BAD: &str = "poison";
+
+/// Fills the world's topic with records, of which those of every tenth key are bad.
 fn fill(world: &World<'_>, records: usize, keys: usize) {
     let record = |number: usize| {
         let key = number % keys;
-        let value = if key.is_multiple_of(10) {
-            "bad"
-        } else {
-            "good"
-        };
+        let value = if key.is_multiple_of(10) { BAD } else { "good" };
         (None, Some(format!("key-{key}")), value)
     };
     world.produce((0..records).map(record));
@@ -22,7 +21,7 @@ fn fill(world: &World<'_>, records: usize, keys: usize) {
 /// Starts the command against a service that calls `respond` for each request with a bad record.
 fn run(world: &World<'_>, respond: fn() -> &'static str, more: &[&str]) -> HttpProcess {
     let url = http_service::start(move |request| {
-        if request.body.contains("bad") {
+        if request.body.contains(BAD) {
             respond()
         } else {
             "200 OK"
@@ -84,7 +83,8 @@ fn stuck_keys_are_deferred_unless_compacted() {
     for policy in ["delete", "compact"] {
         let world = World::with_topic(1, &[("cleanup.policy", policy)]);
         // The bad keys' records are twice the buffer.
-        let value = |number: usize| ["bad", "good"][number % 2].repeat(3_000);
+        let values = [BAD.repeat(1_500), "good".repeat(3_000)];
+        let value = |number: usize| values[number % 2].clone();
         let record = |number| (Some(0), Some(format!("key-{}", number % 8)), value(number));
         world.produce((0..4_000).map(record));
         let member = run(&world, || "500 Down", &["--memory-budget=16MiB"]);
