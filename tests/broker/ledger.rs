@@ -1,6 +1,6 @@
 //! The failure ledger on a real broker: attempts across rebalances and restarts, and release 0.1.2.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,10 +9,12 @@ use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::Sections;
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind};
+use keyway_tests::http_process::HttpProcess;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{http_service, released, wait};
+use keyway_tests::{count, http_service, released, wait};
 
 use crate::park::retry_topic;
+use crate::partial_failure::until_status;
 
 fn run_arguments(world: &World<'_>, more: &[&str]) -> Vec<String> {
     let own = [
@@ -44,6 +46,7 @@ fn stored_rider(world: &World<'_>) -> Option<Rider> {
 
 #[test]
 fn attempts_and_retry_after_survive_restarts() {
+    static MAY_FAIL: AtomicBool = AtomicBool::new(false);
     let world = World::new(1);
     world.produce([(Some(0), Some("a"), "bad"), (Some(0), Some("b"), "locked")]);
     let (attempts, locked) = (
@@ -55,6 +58,10 @@ fn attempts_and_retry_after_survive_restarts() {
         if request.body.contains("locked") {
             locked_seen.fetch_add(1, Relaxed);
             return "500 Locked\r\nretry-after: 3600";
+        }
+        // A rejection uses no attempt, so each member uses exactly one.
+        if !MAY_FAIL.swap(false, Relaxed) {
+            return "429 Busy";
         }
         attempts_seen.lock().expect("lock").push(request.attempt);
         "500 Bad"
@@ -70,15 +77,15 @@ fn attempts_and_retry_after_survive_restarts() {
         "--remember-failures",
     ];
     let arguments = run_arguments(&world, &more);
-    // Each member stops after the first attempt that it makes.
-    while attempts.lock().expect("lock").len() < 5 {
-        let before = attempts.lock().expect("lock").len();
-        let member = Running::start(&borrowed(&arguments));
-        wait::until("an attempt", WAIT_TIMEOUT, || {
-            (attempts.lock().expect("lock").len() > before && locked.load(Relaxed) > 0)
-                .then_some(())
+    // Only the first member calls the locked record too.
+    for failures in [2, 1, 1, 1, 1] {
+        MAY_FAIL.store(true, Relaxed);
+        let member = HttpProcess::command(&borrowed(&arguments));
+        // A call that fails during the shutdown would not count.
+        until_status(&member, "the failures", |status| {
+            count::exactly(&status["totals"]["failed"], failures)
         });
-        stop(member);
+        stop(member.process);
     }
     assert_eq!(*attempts.lock().expect("lock"), [1, 2, 3, 4, 5]);
     assert_eq!(locked.load(Relaxed), 1);
