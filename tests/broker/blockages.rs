@@ -9,8 +9,6 @@ use keyway_tests::random::Random;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
 use keyway_tests::{count, http_service, released};
 
-use crate::partial_failure::until_status;
-
 const KEYS: usize = 30;
 
 /// Runs a backlog with one bad record in 30. If there is a `first` program, it runs until every key is blocked.
@@ -56,7 +54,7 @@ fn assert_ends(records: usize, first: Option<&Path>) {
     };
     if let Some(program) = first {
         let member = run(program);
-        until_status(&member, "blocked keys", |status| {
+        member.until_status("blocked keys", |status| {
             let totals = &status["totals"];
             totals["keys_failing"].as_u64() >= Some(20) && totals["keys_failing"] == totals["keys"]
         });
@@ -64,7 +62,7 @@ fn assert_ends(records: usize, first: Option<&Path>) {
         member.process.join(WAIT_TIMEOUT);
     }
     let member = run(keyway());
-    until_status(&member, "the whole backlog", |status| {
+    member.until_status("the whole backlog", |status| {
         let (done, left) = (&status["totals"]["done"], &status["totals"]["remaining"]);
         // After a restart `done` never reaches that count, but it shows progress.
         count::at_least(done, records) || (left == 0 && done.as_u64() > Some(0))

@@ -14,7 +14,6 @@ use keyway_tests::world::{WAIT_TIMEOUT, World};
 use keyway_tests::{count, http_service, released, wait};
 
 use crate::park::retry_topic;
-use crate::partial_failure::until_status;
 
 fn run_arguments(world: &World<'_>, more: &[&str]) -> Vec<String> {
     let own = [
@@ -82,7 +81,7 @@ fn attempts_and_retry_after_survive_restarts() {
         MAY_FAIL.store(true, Relaxed);
         let member = HttpProcess::command(&borrowed(&arguments));
         // A call that fails during the shutdown would not count.
-        until_status(&member, "the failures", |status| {
+        member.until_status("the failures", |status| {
             count::exactly(&status["totals"]["failed"], failures)
         });
         stop(member.process);

@@ -1,9 +1,8 @@
 //! The command with default options against an HTTP service, while a share of the keys is in trouble.
 
 use keyway_tests::http_process::HttpProcess;
-use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{count, http_service, wait};
-use serde_json::Value;
+use keyway_tests::world::World;
+use keyway_tests::{count, http_service};
 
 /// The value of a bad record. It is not hexadecimal, or the topic id in a batch's JSON could contain it.
 const BAD: &str = "poison";
@@ -33,16 +32,6 @@ fn run(world: &World<'_>, respond: fn() -> &'static str, more: &[&str]) -> HttpP
     HttpProcess::command(&[&run[..], &own, more].concat())
 }
 
-#[track_caller]
-pub(crate) fn until_status(
-    member: &HttpProcess,
-    what: &str,
-    is_met: impl Fn(&Value) -> bool,
-) -> Value {
-    let found = wait::try_until(WAIT_TIMEOUT, || Some(member.status()).filter(&is_met));
-    found.unwrap_or_else(|| panic!("timed out waiting for {what}: {}", member.status()))
-}
-
 #[test]
 fn healthy_keys_pass_throttled_ones() {
     for (respond, more) in [
@@ -53,7 +42,7 @@ fn healthy_keys_pass_throttled_ones() {
         let world = World::new(3);
         fill(&world, 3_000, 500);
         let member = run(&world, respond, more);
-        let status = until_status(&member, "the healthy records", |status| {
+        let status = member.until_status("the healthy records", |status| {
             count::exactly(&status["totals"]["done"], 2_700)
         });
         assert_eq!(status["routes"][0]["circuit"], "closed", "{more:?}");
@@ -70,7 +59,7 @@ fn healthy_keys_pass_hanging_ones() {
         }
     };
     let member = run(&world, hang, &["--concurrency=8", "--handler-timeout=2s"]);
-    until_status(&member, "the healthy records", |status| {
+    member.until_status("the healthy records", |status| {
         count::exactly(&status["totals"]["done"], 540)
             && status["routes"][0]["suspects"].as_u64() > Some(0)
     });
@@ -88,7 +77,7 @@ fn stuck_keys_are_deferred_unless_compacted() {
         let record = |number| (Some(0), Some(format!("key-{}", number % 8)), value(number));
         world.produce((0..4_000).map(record));
         let member = run(&world, || "500 Down", &["--memory-budget=16MiB"]);
-        let status = until_status(&member, policy, |status| {
+        let status = member.until_status(policy, |status| {
             count::exactly(&status["totals"]["done"], 2_000)
                 || status["partitions"][0]["not_deferred"].is_string()
         });

@@ -10,7 +10,6 @@ use keyway_tests::{count, wait};
 use tempfile::TempDir;
 
 use crate::park::retry_topic;
-use crate::partial_failure::until_status;
 
 const RECORDS: usize = 20;
 
@@ -164,7 +163,7 @@ fn plain_user_and_password_are_rotated() {
     files.write("username", username);
     files.write("password", password);
     assert_forwards(&world, &member);
-    until_status(&member, "readiness", |status| status["ready"] == true);
+    member.until_status("readiness", |status| status["ready"] == true);
     assert_hidden(&member, &["Tr0ub4dor", password]);
 
     member.process.signal("HUP");

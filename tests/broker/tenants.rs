@@ -12,7 +12,6 @@ use keyway_tests::{count, http_service, released, wait};
 
 use crate::group::group;
 use crate::park::{plain_consumer, retry_topic};
-use crate::partial_failure::until_status;
 
 const RECORDS: usize = 3_000;
 const LANES: usize = 4;
@@ -77,11 +76,11 @@ fn command_isolates_a_failing_tenant() {
         "--tenant=prefix:/",
         "--memory-budget=16MiB",
     ]);
-    until_status(&member, "the good tenant's records", |status| {
+    member.until_status("the good tenant's records", |status| {
         count::exactly(&status["totals"]["done"], 400) && status["tenants"][0]["state"] == "outage"
     });
     IS_HEALED.store(true, Relaxed);
-    let status = until_status(&member, "all records", |status| {
+    let status = member.until_status("all records", |status| {
         count::exactly(&status["totals"]["done"], 4_000)
     });
     assert_eq!(status["totals"]["dead_letters"], 0);

@@ -78,6 +78,13 @@ impl HttpProcess {
         serde_json::from_str(&self.get("/status")).expect("JSON")
     }
 
+    /// Waits for a response of `/status` that meets the condition, and returns it.
+    #[track_caller]
+    pub fn until_status(&self, what: &str, is_met: impl Fn(&Value) -> bool) -> Value {
+        let found = wait::try_until(WAIT_TIMEOUT, || Some(self.status()).filter(&is_met));
+        found.unwrap_or_else(|| panic!("timed out waiting for {what}: {}", self.status()))
+    }
+
     /// Returns the sum of a group's series of `keyway_group_<name>`; `None` if it has none.
     pub fn sum(&self, name: &str, group: &str) -> Option<u64> {
         let (metrics, start) = (
