@@ -247,7 +247,7 @@ struct State {
     members: usize,
     has_ended: bool,
     dropped_by: Option<DroppedBy>,
-    /// The number of members that wait for acknowledgements, to revoke partitions or to drain.
+    /// The number of members that wait for acknowledgements: to revoke partitions, to drain, or to unblock an ordered stream.
     flush_requests: usize,
     /// The sequence number of an ordered stream's last record that was yielded.
     last_yielded: u64,
