@@ -71,11 +71,18 @@ fn build_target(what: &[&str], relative_path: &str) -> PathBuf {
 /// Returns `target/<profile>` of the running test or benchmark.
 pub(crate) fn profile_dir() -> PathBuf {
     let program = env::current_exe().expect("the program's path");
-    let mut folders = program.ancestors().skip(1);
-    folders
-        .find(|folder| !folder.ends_with("deps") && !folder.ends_with("examples"))
-        .expect("a program is inside its profile directory")
-        .to_owned()
+    profile_dir_of(&program).to_owned()
+}
+
+fn profile_dir_of(program: &Path) -> &Path {
+    let depth = match program.parent() {
+        // A test is in `build/<package>/<hash>/out`.
+        Some(folder) if folder.ends_with("out") => 5,
+        Some(folder) if folder.ends_with("examples") => 2,
+        _ => 1,
+    };
+    let folder = program.ancestors().nth(depth);
+    folder.expect("a program is inside its profile directory")
 }
 
 /// Returns cargo's target directory.
