@@ -13,7 +13,7 @@
 # package ca-certificates has one.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
 # Rust, a C compiler, make and Perl; its glibc must not be newer than the base's.
-ARG BUILD_IMAGE=docker.io/library/rust:1-bookworm
+ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
 
 FROM ${BASE_IMAGE} AS runtime
 # By number, so that the base need not have a name for it and Kubernetes can see that it is not root.

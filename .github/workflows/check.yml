@@ -23,6 +23,7 @@ jobs:
           # `upgrade`, `legacy`, `policy` and `costs` build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
+      - uses: ./.github/actions/toolchains
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.part }}

@@ -16,6 +16,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: ./.github/actions/toolchains
       - uses: Swatinem/rust-cache@v2
       # The cache keeps only what cargo has built, so these would be incomplete.
       - run: rm -rf target/tools target/peers target/keyway-java

@@ -30,10 +30,14 @@ fn build() -> Result<PathBuf, String> {
         .status();
     match status {
         Ok(status) if status.success() => Ok(target.join("release/keyway-bench-libraries")),
-        Ok(_) => Err("failed to build bench/libraries, which needs Rust 1.95, CMake, a C++ compiler and protoc: \
+        Ok(_) => Err(
+            "failed to build bench/libraries, which needs CMake, a C++ compiler and protoc: \
                       install them, or leave the libraries out with --contenders"
-            .to_owned()),
-        Err(error) => Err(format!("failed to run cargo, which builds bench/libraries: {error}")),
+                .to_owned(),
+        ),
+        Err(error) => Err(format!(
+            "failed to run cargo, which builds bench/libraries: {error}"
+        )),
     }
 }
 

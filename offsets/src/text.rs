@@ -102,9 +102,11 @@ pub fn read(text: &[u8]) -> Result<Vec<u8>, TextFault> {
     engine.decode(text).map_err(|error| match error {
         base64::DecodeError::InvalidByte(position, byte) => TextFault::Byte { position, byte },
         base64::DecodeError::InvalidLength(_) => TextFault::Length { chars: text.len() },
-        base64::DecodeError::InvalidLastSymbol(position, byte) => {
-            TextFault::LastSymbol { position, byte }
-        }
+        base64::DecodeError::InvalidLastSymbol {
+            offset: position,
+            symbol: byte,
+            ..
+        } => TextFault::LastSymbol { position, byte },
         base64::DecodeError::InvalidPadding => TextFault::Padding,
     })
 }

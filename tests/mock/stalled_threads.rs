@@ -34,7 +34,15 @@ fn run_with_stalls(threads: &str, millis: &str, leader: Option<i32>) {
             "/mock/stalled_threads.c"
         ))
         .args([
-            "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-ldl", "-o", &library,
+            "-std=gnu23",
+            "-Wall",
+            "-Wextra",
+            "-Werror",
+            "-shared",
+            "-fPIC",
+            "-ldl",
+            "-o",
+            &library,
         ])
         .status();
     assert!(compiled.expect("a C compiler").success());

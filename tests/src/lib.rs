@@ -42,7 +42,7 @@ mod threads;
 pub mod wait;
 pub mod world;
 
-/// Compiles the code in the manual's pages about stages and the schema registry. It is done here because they need Rust 1.90.
+/// Compiles the code in the manual's pages about stages and the schema registry. Their dependencies would lengthen the quickstart's build.
 #[cfg(doctest)]
 mod pages {
     #[doc = include_str!("../../docs/stages.md")]

@@ -22,7 +22,7 @@ fn packages() -> &'static Path {
             .status();
         assert!(
             installed.is_ok_and(|status| status.success()),
-            "this test needs Python 3 with venv, and Node.js with npm"
+            "this test needs Python 3.15 with venv, and Node.js 26 with npm"
         );
         target.join("peers")
     })

@@ -18,7 +18,7 @@ pub(super) fn start(brokers: &str, topic: &str) {
     let producer: BaseProducer = producer.expect("failed to create the producer");
     let topic = topic.to_owned();
     thread::spawn(move || {
-        for number in 0_u32.. {
+        for number in 0..=u32::MAX {
             thread::sleep((INTERVAL * number).saturating_sub(EPOCH.elapsed()));
             let mut value = [MARKER; VALUE_BYTES];
             value[..8].copy_from_slice(&(EPOCH.elapsed().as_nanos() as u64).to_be_bytes());

@@ -181,7 +181,7 @@ fn calendar_time(text: &str) -> Option<Result<Timestamp, String>> {
         return Some(Err(NEEDS_OFFSET.to_owned()));
     }
     let local: DateTime = local.parse().ok()?;
-    Some(Ok(local.to_zoned(TimeZone::UTC).ok()?.timestamp()))
+    Some(Ok(local.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp()))
 }
 
 /// Returns true for the `IST` of `17:30 +0530 IST`, but not for the unit of `12:00 -10 MIN`.
@@ -200,7 +200,7 @@ fn relative_time(text: &str, now: Timestamp) -> Option<Timestamp> {
         return None;
     }
     let span = parse::span(text.strip_prefix('-').unwrap_or(text)).ok()?;
-    let now = now.to_zoned(TimeZone::UTC);
+    let now = now.to_zoned_datetime(TimeZone::UTC);
     now.checked_sub(span.abs())
         .ok()
         .map(|time| time.timestamp())

@@ -91,7 +91,7 @@ impl Leases {
         let mark = |until| is_over(until).then_some(EXPIRED);
         let marked = self
             .member_until
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, mark);
+            .try_update(Ordering::AcqRel, Ordering::Acquire, mark);
         marked.is_err()
     }
 
@@ -110,7 +110,7 @@ impl Leases {
     pub(crate) fn extend_membership(&self, until: Timestamp) -> bool {
         let extend = |old| (old != EXPIRED).then_some(until.as_nanos());
         self.member_until
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, extend)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, extend)
             .is_ok()
     }
 

@@ -206,7 +206,7 @@ fn failed_supplier_is_retried_while_idle() {
                 let count_down = |left: u32| left.checked_sub(1);
                 let fails = (context.partition.partition, context.offset) == (0, 1)
                     && failures_left
-                        .fetch_update(Relaxed, Relaxed, count_down)
+                        .try_update(Relaxed, Relaxed, count_down)
                         .is_ok();
                 assert!(!fails, "no rider yet");
                 stream_time(context)

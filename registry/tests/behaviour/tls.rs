@@ -71,7 +71,7 @@ impl Identity {
 
     /// Starts a registry with this certificate, which may demand one from `client_authority`.
     fn serve(&self, client_authority: Option<&Self>) -> String {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(ring());
         let verifier =
             client_authority.map_or_else(WebPkiClientVerifier::no_client_auth, |authority| {
                 let mut roots = RootCertStore::empty();
@@ -84,7 +84,7 @@ impl Identity {
     }
 
     fn serve_with(&self, verifier: Arc<dyn ClientCertVerifier>) -> String {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(ring());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap();
@@ -330,4 +330,9 @@ fn jks_gets_its_conversion() {
     );
     Registry::from_properties(config.set("schema.registry.url", url)).unwrap();
     assert_eq!(logged(), 1);
+}
+
+#[allow(deprecated, reason = "ring needs only a C compiler to build")]
+fn ring() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

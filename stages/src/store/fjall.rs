@@ -28,7 +28,7 @@ const MEMTABLE_BYTES: u64 = 8 << 20;
 const MAX_NAME_BYTES: usize = 255;
 
 /// Keeps state on disk, for state that is larger than memory or has to be ready soon after a restart. Needs the feature
-/// `fjall`, and Rust 1.90.
+/// `fjall`.
 #[derive(Clone)]
 pub struct Fjall {
     database: Database,

@@ -19,14 +19,14 @@
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-slf4j-impl</artifactId>
-      <version>2.24.3</version>
+      <version>2.26.1</version>
     </dependency>
   </dependencies>
   <profiles>
     <profile>
       <id>tools</id>
       <activation>
-        <jdk>[17,)</jdk>
+        <activeByDefault>true</activeByDefault>
       </activation>
       <dependencies>
         <dependency>

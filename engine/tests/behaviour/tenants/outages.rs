@@ -107,7 +107,7 @@ fn real_overload_lowers_the_routes_limit() {
             let calls = Arc::clone(&calls);
             async move {
                 let admit = |calls| (calls < 10).then_some(calls + 1);
-                let admitted = calls.fetch_update(Relaxed, Relaxed, admit);
+                let admitted = calls.try_update(Relaxed, Relaxed, admit);
                 admitted.map_err(|_| Failure::overloaded("busy"))?;
                 tokio::time::sleep(LATENCY).await;
                 calls.fetch_sub(1, Relaxed);

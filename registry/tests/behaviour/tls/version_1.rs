@@ -2,7 +2,7 @@
 
 use rcgen::PublicKeyData;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{ring, verify_tls13_signature_with_raw_key};
+use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerified;
@@ -48,7 +48,7 @@ impl ClientCertVerifier for Pinned {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let key = KeyPair::try_from(&PrivateKeyDer::from_pem_slice(PEM).unwrap()).unwrap();
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = ring().signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(
             message,
             &key.subject_public_key_info().into(),

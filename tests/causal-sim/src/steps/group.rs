@@ -105,8 +105,9 @@ fn read_group(world: &mut World, m: usize) {
         gate.add_topic(name, *id, *partitions);
     }
     gate.read_group(&group);
-    for p in 0..world.broker.consumed_partitions {
-        gate.bind(PartitionSlot(p as u32), world.broker.channels[p].channel);
+    let consumed = &world.broker.channels[..world.broker.consumed_partitions];
+    for (p, partition) in consumed.iter().enumerate() {
+        gate.bind(PartitionSlot(p as u32), partition.channel);
     }
     let mut committed = world.broker.committed.iter().flatten();
     world.members[m].must_not_send = committed.any(|committed| committed.is_lost);

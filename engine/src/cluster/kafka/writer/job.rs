@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use keyway_core::{DeadLetter, Sending, TaskRef};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::Messages;
 use crate::api::context::Shared;
@@ -22,7 +22,7 @@ use crate::kafka::{ClientError, NotWritten, Producer};
 pub(super) struct ActiveJob {
     content: Content,
     /// For each message, whether the broker has acknowledged it.
-    is_written: SmallVec<[bool; 16]>,
+    is_written: SmallVec<bool, 16>,
     /// The index of the next message to produce.
     next: usize,
     /// The number of messages that librdkafka has not reported yet.
@@ -134,7 +134,7 @@ impl ActiveJob {
             }
         };
         Self {
-            is_written: smallvec![false; content.messages().len()],
+            is_written: std::iter::repeat_n(false, content.messages().len()).collect(),
             content,
             next: 0,
             in_flight: 0,

@@ -1,0 +1,24 @@
+name: toolchains
+description: Installs the JDK, Maven, Python and Node.js in the versions that tests/prerequisites asks for
+
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-java@v4
+      with:
+        distribution: temurin
+        java-version: 25
+    - uses: actions/setup-python@v5
+      with:
+        python-version-file: .python-version
+    - uses: actions/setup-node@v4
+      with:
+        node-version: 26
+    - name: Install Maven
+      shell: bash
+      env:
+        VERSION: 3.10.3
+      run: |
+        curl -sSfL "https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$VERSION/apache-maven-$VERSION-bin.tar.gz" |
+          tar -xz -C "$RUNNER_TEMP"
+        echo "$RUNNER_TEMP/apache-maven-$VERSION/bin" >>"$GITHUB_PATH"
