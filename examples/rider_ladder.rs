@@ -77,7 +77,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         for _ in 0..RECORDS_PER_COMMIT {
             // Irregular holes, since a regular pattern would compress to nothing.
             random = random * 48_271 % 2_147_483_647;
-            let key = if random % 2 == 0 { "stuck" } else { "healthy" };
+            let key = if random.is_multiple_of(2) {
+                "stuck"
+            } else {
+                "healthy"
+            };
             engine.feed("orders", 0, key, "order");
         }
         rungs.push(show(engine.advance(Duration::from_secs(1)))?);

@@ -167,7 +167,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn respond(delivery: &Delivery, is_repaired: bool) -> Reply {
     let event: usize = delivery.body.parse().unwrap_or_default();
     match delivery.path.as_str() {
-        "/busy" if event % 12 == 0 && delivery.earlier == 0 => Reply::retry_after(1),
+        "/busy" if event.is_multiple_of(12) && delivery.earlier == 0 => Reply::retry_after(1),
         "/strict" if event == 3 => Reply::status(400),
         "/down" if !is_repaired => Reply::status(500),
         _ => Reply::status(204),

@@ -247,6 +247,10 @@ impl<const PARTITION: usize> Pair<PARTITION> {
         let bytes = usize::try_from(count).ok()?.checked_mul(Self::BYTES)?;
         let (pairs, rest) = cursor.rest.split_at_checked(bytes)?;
         let (mut all_below_ends, mut before) = (true, Self::MIN_PARTITION - 1);
+        #[expect(
+            clippy::chunks_exact_to_as_chunks,
+            reason = "a generic constant can't be a const argument"
+        )]
         for pair in pairs.chunks_exact(Self::BYTES) {
             let (partition, position) = pair.split_at(PARTITION);
             // The result is negative, or below `MIN_PARTITION`, if the bytes are not a varint of this length. So one

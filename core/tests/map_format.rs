@@ -12,7 +12,7 @@ use crate::support::{COMMIT_INTERVAL, Fixture, map, pool};
 
 /// Returns a hole map in which offset 0 and a random half of the other offsets are holes.
 fn random_map(span: i64) -> HoleMap {
-    let is_hole = |at: &i64| *at == 0 || pseudo_random(*at) % 2 == 0;
+    let is_hole = |at: &i64| *at == 0 || pseudo_random(*at).is_multiple_of(2);
     let holes: Vec<i64> = (0..span - 1).filter(is_hole).collect();
     map(0, span - 1, &holes)
 }

@@ -8,6 +8,9 @@ mod receiver;
 mod wait;
 mod windows;
 
+// For the examples and tests. As dev-dependencies they could change the features of other crates, and cause a second build.
+use {axum as _, keyway_stages as _, pulldown_cmark as _};
+
 pub use cluster::{Cluster, TIMESTAMP_STEP};
 pub use journal::{Crash, Journal, Member, Progress, Total};
 pub use receiver::{Delivery, Receiver, Reply};

@@ -120,7 +120,7 @@ fn exactly_once_across_failures_and_crash() {
 #[test]
 fn bad_order_is_dead_lettered_and_key_continues() {
     let mut engine =
-        engine(|customer: &str| lookup_result(Ok(Some("Ann").filter(|_| customer != "nobody"))));
+        engine(|customer: &str| lookup_result(Ok((customer != "nobody").then_some("Ann"))));
     engine.feed("orders", 0, "c-1", "an order that is not JSON");
     feed(&mut engine, "c-1", 1);
     feed(&mut engine, "nobody", 2);

@@ -113,7 +113,7 @@ impl Bitmap {
         while at < to {
             let chunk = at / CHUNK_BITS;
             let whole_end = to / CHUNK_BITS;
-            if at % CHUNK_BITS == 0 && chunk >= self.end_chunk && chunk < whole_end {
+            if at.is_multiple_of(CHUNK_BITS) && chunk >= self.end_chunk && chunk < whole_end {
                 self.pad_to(chunk);
                 self.append_complete(whole_end);
                 newly_set += (whole_end - chunk) * CHUNK_BITS;
@@ -292,12 +292,11 @@ impl Bitmap {
         };
         let newly_set = set_bits(words, from, to);
         *complete += newly_set;
-        if u64::from(*complete) == CHUNK_BITS {
-            if let Chunk::Mixed { words, .. } = std::mem::replace(slot, Chunk::Complete) {
-                if self.spare_buffers.len() < SPARE_BUFFERS {
-                    self.spare_buffers.push(words);
-                }
-            }
+        if u64::from(*complete) == CHUNK_BITS
+            && let Chunk::Mixed { words, .. } = std::mem::replace(slot, Chunk::Complete)
+            && self.spare_buffers.len() < SPARE_BUFFERS
+        {
+            self.spare_buffers.push(words);
         }
         newly_set.into()
     }

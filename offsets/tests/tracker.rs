@@ -257,7 +257,7 @@ proptest! {
                 Step::Reopen(share) => {
                     let (again, kept) = std::mem::take(&mut completed)
                         .into_iter()
-                        .partition(|at| *at as usize % share == 0);
+                        .partition(|at| (*at as usize).is_multiple_of(share));
                     let again: Vec<i64> = again;
                     completed = kept;
                     reopened = !again.is_empty();

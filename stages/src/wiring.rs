@@ -330,11 +330,11 @@ impl Observer for StageObserver {
     }
 
     fn stored(&self, commit: &Stored<'_>) {
-        if let Some(Source::Fold(fold)) = self.0.source(&commit.partition().topic) {
-            if let Err(error) = fold.store(commit, self.0.clock.now()) {
-                let reason = self.0.record_error(error.into());
-                tracing::error!(group = self.0.group, %reason, runbook = "ended", "the stage stops at this partition's next record");
-            }
+        if let Some(Source::Fold(fold)) = self.0.source(&commit.partition().topic)
+            && let Err(error) = fold.store(commit, self.0.clock.now())
+        {
+            let reason = self.0.record_error(error.into());
+            tracing::error!(group = self.0.group, %reason, runbook = "ended", "the stage stops at this partition's next record");
         }
     }
 

@@ -64,7 +64,7 @@ impl Work {
 
     /// Returns true if the record with this number has an output.
     pub(crate) fn has_output(self, number: u64) -> bool {
-        self != Work::Filter || number % FILTER_KEEPS_ONE_IN == 0
+        self != Work::Filter || number.is_multiple_of(FILTER_KEEPS_ONE_IN)
     }
 
     /// Returns the number of the record that has written this output.

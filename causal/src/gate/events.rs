@@ -50,10 +50,10 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         if mutated(Mutant::SkippedNotMerged) {
             return;
         }
-        if let Some(channel) = self.channel(slot) {
-            if let Ok(Some(causes)) = self.read_header(channel, offset, payload.causes()) {
-                self.merge(&causes);
-            }
+        if let Some(channel) = self.channel(slot)
+            && let Ok(Some(causes)) = self.read_header(channel, offset, payload.causes())
+        {
+            self.merge(&causes);
         }
     }
 
@@ -105,12 +105,12 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
 
     fn started(&mut self, slot: PartitionSlot, offset: Offset) {
         self.frontier.started(slot, offset);
-        if mutated(Mutant::NoMergeOnReceipt) {
-            if let Some(causes) = self.unmerged_headers.remove(&(slot, offset)) {
-                for (channel, position) in causes.iter() {
-                    let is_gated = self.channels.is_gated(channel.topic());
-                    self.frontier.merge_offset(channel, position, is_gated);
-                }
+        if mutated(Mutant::NoMergeOnReceipt)
+            && let Some(causes) = self.unmerged_headers.remove(&(slot, offset))
+        {
+            for (channel, position) in causes.iter() {
+                let is_gated = self.channels.is_gated(channel.topic());
+                self.frontier.merge_offset(channel, position, is_gated);
             }
         }
         if let (true, Some(channel)) = (mutated(Mutant::GateOnStarted), self.channel(slot)) {
@@ -130,10 +130,11 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
 
     fn settled(&mut self, slot: PartitionSlot, base: Offset) {
         let by_mutant = mutated(Mutant::GateByMembership) || mutated(Mutant::GateOnStarted);
-        if self.frontier.set_base(slot, base) && !by_mutant {
-            if let Some(channel) = self.frontier.channel(slot) {
-                self.channels.settle_below(channel, base);
-            }
+        if self.frontier.set_base(slot, base)
+            && !by_mutant
+            && let Some(channel) = self.frontier.channel(slot)
+        {
+            self.channels.settle_below(channel, base);
         }
     }
 

@@ -420,12 +420,12 @@ impl Frontier {
 
     /// Handles the response to the commit that carried the partition's part of the frontier.
     pub(super) fn on_commit_response(&mut self, slot: PartitionSlot, is_stored: bool) {
-        if let Some(owned) = self.owned_mut(slot) {
-            if let (Some(version), true) = (owned.in_flight_version.take(), is_stored) {
-                owned.stored_version = Some(version);
-                if version == owned.version {
-                    owned.acked_entries = owned.shard.learned.clone();
-                }
+        if let Some(owned) = self.owned_mut(slot)
+            && let (Some(version), true) = (owned.in_flight_version.take(), is_stored)
+        {
+            owned.stored_version = Some(version);
+            if version == owned.version {
+                owned.acked_entries = owned.shard.learned.clone();
             }
         }
     }

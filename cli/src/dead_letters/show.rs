@@ -276,7 +276,7 @@ fn to_text(
         ("member", failure.member.clone()),
         (
             "replays",
-            Some(letter.replays.to_string()).filter(|_| letter.replays > 0),
+            (letter.replays > 0).then(|| letter.replays.to_string()),
         ),
         ("headers lost", letter.headers_unreadable.clone()),
     ] {

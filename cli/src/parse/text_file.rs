@@ -29,7 +29,9 @@ pub(crate) fn bytes(path: &Path) -> Result<Vec<u8>, String> {
 pub(crate) fn decoded(bytes: &[u8]) -> String {
     let units = |from: fn([u8; 2]) -> u16| -> String {
         let units = bytes[2..]
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|pair| from([pair[0], pair[1]]));
         let characters = char::decode_utf16(units);
         characters

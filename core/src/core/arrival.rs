@@ -165,17 +165,18 @@ impl<P, G: Gate<P>> Core<P, G> {
         let route = self.partitions[slot.index()].route;
         if awaiting_causes {
             self.awaiting_causes.insert((slot, task.at.offset), index);
-            if self.routes[route.index()].has_causal_merge() {
-                if let Some(held) = self.partitions[slot.index()].held_mut() {
-                    held.insert(task.at.offset, self.stats.timestamp_of(&task.payload));
-                }
+            if self.routes[route.index()].has_causal_merge()
+                && let Some(held) = self.partitions[slot.index()].held_mut()
+            {
+                held.insert(task.at.offset, self.stats.timestamp_of(&task.payload));
             }
         }
-        if !awaiting_causes && fast_path {
-            if let Some(worker) = self.dispatcher().fast_path_worker(route, task.at) {
-                self.dispatcher().start_at(route, worker, task, now);
-                return false;
-            }
+        if !awaiting_causes
+            && fast_path
+            && let Some(worker) = self.dispatcher().fast_path_worker(route, task.at)
+        {
+            self.dispatcher().start_at(route, worker, task, now);
+            return false;
         }
         let awaits = if awaiting_causes {
             Awaits::Causes

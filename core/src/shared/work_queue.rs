@@ -68,10 +68,10 @@ impl<P> Queue<P> {
 
     /// Pops the first vector, which is empty, and keeps it for a later dispatch.
     fn recycle_front(&mut self) {
-        if let Some(Queued::Records(tasks)) = self.items.pop_front() {
-            if self.spare_vectors.len() < MAX_SPARE_VECTORS {
-                self.spare_vectors.push(tasks.into());
-            }
+        if let Some(Queued::Records(tasks)) = self.items.pop_front()
+            && self.spare_vectors.len() < MAX_SPARE_VECTORS
+        {
+            self.spare_vectors.push(tasks.into());
         }
     }
 }

@@ -112,18 +112,19 @@ pub(crate) fn blocker<P>(
         return Some(Blocker::Metered);
     };
     let is_unchecked = lane.in_flight > 0 && mutated(Mutant::QueuedRecordUnchecked);
-    if route.shedding.is_enabled() && !is_unchecked && !partition.reruns.contains_key(&at.offset) {
-        if let Some(blocker) = route
+    if route.shedding.is_enabled()
+        && !is_unchecked
+        && !partition.reruns.contains_key(&at.offset)
+        && let Some(blocker) = route
             .shedding
             .blocker(lane, &route.hooks, limits.stats, now)
-        {
-            let passes_pipeline = matches!(blocker, Blocker::Shed(_)) && lane.pipelined() > 0;
-            return Some(if passes_pipeline {
-                Blocker::Acks
-            } else {
-                blocker
-            });
-        }
+    {
+        let passes_pipeline = matches!(blocker, Blocker::Shed(_)) && lane.pipelined() > 0;
+        return Some(if passes_pipeline {
+            Blocker::Acks
+        } else {
+            blocker
+        });
     }
     if let Some(until) = route.resilience.tenant_wait(lane.id, lane.tenant, now) {
         return Some(Blocker::TenantOutage(until));

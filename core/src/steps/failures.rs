@@ -56,14 +56,12 @@ impl<P> FailureHandler<'_, P> {
             .config
             .max_call_time
             .is_some();
-        if is_tracked {
-            if let Ok(position) = lane.failure_index(at.offset) {
-                let clock = (self.stats.wall(), now);
-                partition
-                    .attempts
-                    .record(&lane.failures[position], at.attempt, delay, clock);
-                partition.record_attempts_changed();
-            }
+        if is_tracked && let Ok(position) = lane.failure_index(at.offset) {
+            let clock = (self.stats.wall(), now);
+            partition
+                .attempts
+                .record(&lane.failures[position], at.attempt, delay, clock);
+            partition.record_attempts_changed();
         }
         let at = TaskRef {
             attempt: at.attempt.saturating_add(1),

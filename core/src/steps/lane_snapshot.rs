@@ -219,10 +219,10 @@ impl<P> LaneScanner<'_, P> {
     pub(super) fn add_lane(&self, index: LaneIndex, lane: &Lane<P>, sums: &mut LaneSums) {
         if lane.in_flight > 0 {
             self.add_if_hung(index, (lane.slot, lane.first_in_flight), sums);
-        } else if !self.hanging.is_empty() {
-            if let Some(front) = lane.front() {
-                self.add_if_hung(index, (lane.slot, front), sums);
-            }
+        } else if !self.hanging.is_empty()
+            && let Some(front) = lane.front()
+        {
+            self.add_if_hung(index, (lane.slot, front), sums);
         }
         let partition = &self.partitions[lane.slot.index()];
         let route = &self.routes[partition.route.index()];
@@ -266,10 +266,11 @@ impl<P> LaneScanner<'_, P> {
             LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_))
         ) {
             sums.has_delayed[lane.slot.index()] = true;
-        } else if let Some(first) = self.lowest_offset(lane, partition) {
-            if !sums.hung.contains(&index) && !route.resilience.is_tenant_tripped(lane.tenant) {
-                found.record_progressing(first);
-            }
+        } else if let Some(first) = self.lowest_offset(lane, partition)
+            && !sums.hung.contains(&index)
+            && !route.resilience.is_tenant_tripped(lane.tenant)
+        {
+            found.record_progressing(first);
         }
     }
 

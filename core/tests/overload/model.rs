@@ -343,7 +343,7 @@ impl Model {
 
     /// Reports a call to its member, and returns that.
     fn finish(&mut self, call: usize) -> usize {
-        let is_timed = !self.faults.has_untimed_calls || call % 4 > 0;
+        let is_timed = !self.faults.has_untimed_calls || !call.is_multiple_of(4);
         let call = self.in_flight[call].take().expect("a call ends once");
         let member = &mut self.members[call.member];
         let (response, took) = (

@@ -407,8 +407,9 @@ fn few_rejected_records_release_their_batches() {
                 |seed| {
                     let mut model = with_bad_keys(seed, UNIQUE, 0.0, Trouble::Rejected);
                     (model.settings.batch, model.retry_after) = (Some(batch), retry_after);
-                    let is_bad = |key| {
-                        key < bad * (records / bad) && (key + seed as u32) % (records / bad) == 0
+                    let is_bad = |key: u32| {
+                        key < bad * (records / bad)
+                            && (key + seed as u32).is_multiple_of(records / bad)
                     };
                     model.script(Vec::from_iter(
                         (0..records).map(|key| (Timestamp::ZERO, key, is_bad(key))),

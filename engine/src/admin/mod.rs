@@ -235,12 +235,11 @@ impl Group {
     /// When the request times out.
     pub fn topics(&self) -> Result<Vec<String>, GroupError> {
         // The coordinator's list lacks the topics whose first commit is in an open transaction.
-        if self.transactions == OpenTransactions::LookPast {
-            if let Some(topics) =
+        if self.transactions == OpenTransactions::LookPast
+            && let Some(topics) =
                 self.query(GROUP, "the group's commits", AdminClient::committed_topics)?
-            {
-                return Ok(Vec::from_iter(topics));
-            }
+        {
+            return Ok(Vec::from_iter(topics));
         }
         let mut topics: Vec<_> = self
             .commits()?

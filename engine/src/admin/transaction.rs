@@ -107,10 +107,10 @@ impl Transaction<'_> {
 
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
-        if self.is_open {
-            if let Err(error) = self.sender.producer.abort(self.group.timeout) {
-                tracing::info!(%error, "could not abort the transaction: its coordinator will do so when it times out");
-            }
+        if self.is_open
+            && let Err(error) = self.sender.producer.abort(self.group.timeout)
+        {
+            tracing::info!(%error, "could not abort the transaction: its coordinator will do so when it times out");
         }
     }
 }

@@ -143,10 +143,9 @@ impl AttemptResult {
         | Outcome::GiveUp(reason)
         | Outcome::DeadLetter(reason)
         | Outcome::Stop(reason) = &mut self.outcome
+            && record.is_unexpected_wake()
         {
-            if record.is_unexpected_wake() {
-                reason.append(format_args!(" ({SKIP_WAKES_HINT})"));
-            }
+            reason.append(format_args!(" ({SKIP_WAKES_HINT})"));
         }
     }
 

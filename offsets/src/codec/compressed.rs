@@ -134,7 +134,7 @@ fn entropy_bytes(body: &[u8]) -> f64 {
     // High and low bytes are counted in separate tables. With one table, equal adjacent bytes would stall on the same
     // counter.
     let mut halves = [[0_u32; 256]; 2];
-    for pair in body.chunks_exact(2) {
+    for pair in body.as_chunks::<2>().0 {
         halves[0][usize::from(pair[0])] += 1;
         halves[1][usize::from(pair[1])] += 1;
     }

@@ -68,10 +68,11 @@ impl Harness {
             upstream.extend(stages.map(|stage| &stage.name));
         }
         for wiring in self.stages.clone() {
-            if upstream.contains(&wiring.stage) && !wiring.has_timers() {
-                if let Some(delay) = self.delays.draw(MAX_RANDOM_DELAY.min(spare / 2)) {
-                    self.delay(&wiring.stage, delay);
-                }
+            if upstream.contains(&wiring.stage)
+                && !wiring.has_timers()
+                && let Some(delay) = self.delays.draw(MAX_RANDOM_DELAY.min(spare / 2))
+            {
+                self.delay(&wiring.stage, delay);
             }
         }
     }

@@ -106,11 +106,11 @@ impl Wakes {
                 return true;
             }
             self.in_flight.remove(key);
-            if let Some(scheduled) = self.scheduled.get_mut(key) {
-                if self.unsent.remove(&(scheduled.send_at, key.clone())) {
-                    scheduled.send_at = scheduled.at;
-                    self.unsent.insert((scheduled.at, key.clone()));
-                }
+            if let Some(scheduled) = self.scheduled.get_mut(key)
+                && self.unsent.remove(&(scheduled.send_at, key.clone()))
+            {
+                scheduled.send_at = scheduled.at;
+                self.unsent.insert((scheduled.at, key.clone()));
             }
             false
         });

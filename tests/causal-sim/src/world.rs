@@ -187,7 +187,7 @@ impl World {
     /// Runs fault-free steps until `is_over` returns true.
     fn run_until(&mut self, enabled: &mut Vec<(Step, u32)>, is_over: fn(&Self) -> bool) -> Check {
         for _ in 0..liveness::max_fault_free_steps(self.records.len()) {
-            if self.steps % DONE_CHECK_INTERVAL == 0 && is_over(self) {
+            if self.steps.is_multiple_of(DONE_CHECK_INTERVAL) && is_over(self) {
                 return Ok(());
             }
             self.step(enabled)?;

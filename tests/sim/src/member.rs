@@ -221,7 +221,7 @@ impl Member {
             last_assigned_at: Timestamp::ZERO,
         };
         // The other members get their rate limit in a later step.
-        if scenario.rate_limits.is_set() && seed % 3 > 0 {
+        if scenario.rate_limits.is_set() && !seed.is_multiple_of(3) {
             member.set_rate_limit(scenario);
         }
         member
@@ -336,10 +336,11 @@ impl Member {
         self.in_flight -= 1;
         self.recalled.remove(&(at.slot, at.offset.get()));
         self.membership.take_back(at);
-        if unstarted && at.attempt == 1 {
-            if let Some(left) = &mut self.starts_left {
-                *left += 1;
-            }
+        if unstarted
+            && at.attempt == 1
+            && let Some(left) = &mut self.starts_left
+        {
+            *left += 1;
         }
         if let Some(assignment) = self.current(at.slot, at.epoch) {
             assignment.in_flight.remove(&at.offset.get());
@@ -446,7 +447,7 @@ fn core_config(scenario: &Scenario, seed: u64) -> Config<Payload> {
     };
     for route in &mut config.routes {
         route.dead_letter_rate = scenario.dead_letter_limit;
-        route.has_early_probes = seed % 2 == 0;
+        route.has_early_probes = seed.is_multiple_of(2);
         route.has_ready_queue = matches!(route.shape, Shape::Pool { .. });
         route.is_sequential = scenario.sequencing != Sequencing::None;
     }

@@ -100,8 +100,8 @@ pub(crate) fn find_double_counted_offset(plan: &PartitionPlan, text: &CommitText
         HoleMap::caught_up(plan.map.base())
     };
     let offsets = state.encode(ENCODE_ALL_OFFSETS).unwrap_or_default();
-    let mut offsets = offsets.chunks_exact(8).filter_map(|bytes| {
-        let offset = i64::from_be_bytes(bytes.try_into().ok()?);
+    let mut offsets = offsets.as_chunks().0.iter().filter_map(|bytes| {
+        let offset = i64::from_be_bytes(*bytes);
         Some((offset, keyway_offsets::Offset::new(offset)?))
     });
     offsets.find_map(|(offset, at)| (!map.is_complete(at)).then_some(offset))

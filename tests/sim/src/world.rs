@@ -147,7 +147,7 @@ impl World {
         steps::transactions::sync_staged_dead_letters(self);
         for member in self.members.iter().filter(|member| member.is_up()) {
             buffers::check_totals(member, &self.scenario)?;
-            if self.steps % STATUS_CHECK_INTERVAL != 0 {
+            if !self.steps.is_multiple_of(STATUS_CHECK_INTERVAL) {
                 continue;
             }
             let status = member.core.status();

@@ -96,7 +96,8 @@ pub(super) fn inspect(args: &Args, json: bool) -> Result<ExitCode, CommandError>
     };
     let signals = polling::signals()?;
     while signals.recv_timeout(every).is_err() {
-        match query_and_print(&group, args, json) {
+        // Only a signal ends the watch, so the exit code of one query does not count.
+        let _ = match query_and_print(&group, args, json) {
             // The first query succeeded, so the error may be transient: keep polling.
             Err(error @ CommandError::Group(_)) => finish_command(Err(error), json),
             other => other?,

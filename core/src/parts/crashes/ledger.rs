@@ -301,13 +301,11 @@ impl PartitionLedger {
         let is_stored = matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
         let is_settled = (is_stored && is_final) || response == CommitAnswer::Denied;
         let planned = self.planned.take();
-        if is_settled {
-            if let Some((version, ledger)) = planned {
-                for (offset, running) in &mut self.running {
-                    running.is_stored |= ledger.marks.running.contains(offset);
-                }
-                (self.stored_version, self.is_opening) = (version, false);
+        if is_settled && let Some((version, ledger)) = planned {
+            for (offset, running) in &mut self.running {
+                running.is_stored |= ledger.marks.running.contains(offset);
             }
+            (self.stored_version, self.is_opening) = (version, false);
         }
     }
 }

@@ -78,7 +78,7 @@ impl SignTest {
     pub(super) fn next_side(&self, now: Timestamp) -> Side {
         match self.open_side(now) {
             Some(Side::Control) => Side::Tested,
-            None if self.pairs % 2 == 0 => Side::Tested,
+            None if self.pairs.is_multiple_of(2) => Side::Tested,
             _ => Side::Control,
         }
     }
@@ -98,10 +98,10 @@ impl SignTest {
 
     /// Forgets a call that waits for its partner.
     pub(super) fn drop_open_pair(&mut self) {
-        if let Some((unpaired, ..)) = self.open.take() {
-            if self.first_results.remove(&self.pairs).is_none() {
-                self.in_flight.remove(&unpaired);
-            }
+        if let Some((unpaired, ..)) = self.open.take()
+            && self.first_results.remove(&self.pairs).is_none()
+        {
+            self.in_flight.remove(&unpaired);
         }
     }
 

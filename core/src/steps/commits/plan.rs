@@ -241,11 +241,9 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         let gives_up = partition
             .overflow
             .record_plan(chars.is_some(), is_active, version, now);
-        if gives_up {
-            if let Some(chars) = chars {
-                let limit = self.commits.limits().cap_chars;
-                self.commits.overflow = Some(CommitOverflow { slot, chars, limit });
-            }
+        if gives_up && let Some(chars) = chars {
+            let limit = self.commits.limits().cap_chars;
+            self.commits.overflow = Some(CommitOverflow { slot, chars, limit });
         }
     }
 

@@ -219,12 +219,12 @@ impl<P> DeferralHandler<'_, P> {
         {
             let has_floors = partition.has_passed_restored_map();
             let keys = &mut partition.deferred;
-            if count % OVERTAKEN_REVIEWS == 0 {
+            if count.is_multiple_of(OVERTAKEN_REVIEWS) {
                 keys.marks
                     .highest_complete
                     .shift(partition.tracker.highest_complete());
             }
-            if count % LONG_RUN.1 == 0 {
+            if count.is_multiple_of(LONG_RUN.1) {
                 keys.marks.position.shift(partition.tracker.next().get());
             }
             if has_floors {

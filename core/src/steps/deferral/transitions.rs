@@ -107,14 +107,14 @@ impl<P> DeferralHandler<'_, P> {
         let records: Vec<_> = self.deferrable(index).collect();
         let lane = self.lanes.get(index);
         let partition = &mut self.partitions[lane.slot.index()];
-        if !records.is_empty() {
-            if let Some(key) = partition.deferred.get_mut(lane.id) {
-                key.extend_down(records.iter().rev().copied());
-                partition
-                    .tracker
-                    .exclude(records.iter().map(|(offset, _)| *offset));
-                partition.deferred.version += 1;
-            }
+        if !records.is_empty()
+            && let Some(key) = partition.deferred.get_mut(lane.id)
+        {
+            key.extend_down(records.iter().rev().copied());
+            partition
+                .tracker
+                .exclude(records.iter().map(|(offset, _)| *offset));
+            partition.deferred.version += 1;
         }
     }
 

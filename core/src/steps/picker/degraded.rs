@@ -128,10 +128,9 @@ impl<P> Picker<'_, P> {
             && !state
                 .resilience
                 .is_crash_suspect((lane.slot, lane.first_in_flight))
+            && let Some(index) = self.next_priority_lane(route, &mut fits, now)
         {
-            if let Some(index) = self.next_priority_lane(route, &mut fits, now) {
-                return Some(index);
-            }
+            return Some(index);
         }
         let state = &self.routes[route.index()];
         let policy = &state.resilience;

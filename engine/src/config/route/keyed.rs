@@ -149,10 +149,10 @@ impl<T: Clone> PartitionStates<T> {
             return self.final_states.get(key).cloned();
         };
         // Without transactions the key's earlier records are complete, so nothing piles up while commits fail.
-        if !record.stages_outputs() {
-            if let Some(complete) = self.versions.take_oldest(key) {
-                store_state(&mut self.final_states, key, complete);
-            }
+        if !record.stages_outputs()
+            && let Some(complete) = self.versions.take_oldest(key)
+        {
+            store_state(&mut self.final_states, key, complete);
         }
         Some(state)
     }

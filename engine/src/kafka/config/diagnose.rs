@@ -133,10 +133,10 @@ fn display_name(name: &str) -> String {
 /// Returns why a known property is rejected. `text` is librdkafka's message.
 fn rejection_reason(name: &str, text: &str) -> String {
     // librdkafka lists some Java properties only to reject them.
-    if !names::is_known(name) {
-        if let Some(instead) = names::instead(name) {
-            return format!("is a Java client property: {instead}");
-        }
+    if !names::is_known(name)
+        && let Some(instead) = names::instead(name)
+    {
+        return format!("is a Java client property: {instead}");
     }
     if let Some((_, missing)) = MISSING_FEATURES.iter().find(|(end, _)| text.ends_with(end)) {
         return Advice(missing).to_string();

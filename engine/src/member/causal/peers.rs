@@ -50,10 +50,10 @@ impl Peers {
             return;
         }
         self.generation_polled_at = now;
-        if let Some(generation) = read() {
-            if self.generation.replace(generation) != Some(generation) {
-                self.schedule_check(now);
-            }
+        if let Some(generation) = read()
+            && self.generation.replace(generation) != Some(generation)
+        {
+            self.schedule_check(now);
         }
     }
 

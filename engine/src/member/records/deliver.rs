@@ -242,10 +242,9 @@ impl Records {
     ) {
         if let (Some((slot, epoch)), Some(offset)) =
             (cx.slots.assignment(partition), Offset::new(offset))
+            && !self.early.defer_eof((slot, epoch), offset)
         {
-            if !self.early.defer_eof((slot, epoch), offset) {
-                core.position_reached(slot, epoch, offset, now);
-            }
+            core.position_reached(slot, epoch, offset, now);
         }
     }
 }

@@ -167,10 +167,10 @@ impl Limiters {
 
     fn topic_index_of_record(&mut self, at: &TaskRef, message: &Message) -> usize {
         let slot = at.slot;
-        if let Some(Some((epoch, index))) = self.topic_by_slot.get(slot.index()) {
-            if *epoch == at.epoch {
-                return *index;
-            }
+        if let Some(Some((epoch, index))) = self.topic_by_slot.get(slot.index())
+            && *epoch == at.epoch
+        {
+            return *index;
         }
         let index = self.topic_index(message.topic_name());
         if self.topic_by_slot.len() <= slot.index() {
@@ -204,25 +204,25 @@ impl Limiters {
             whose,
             passed,
         };
-        if passed < 1 {
-            if let Err(until) = check_key(topic) {
-                return wait(until, RateLimitScope::Lane, 0);
-            }
+        if passed < 1
+            && let Err(until) = check_key(topic)
+        {
+            return wait(until, RateLimitScope::Lane, 0);
         }
         let tenants = topic.route.and_then(|route| self.tenants[route].as_mut());
         let tenants = tenants.filter(|_| passed < 1);
         if let Some(until) = tenants.and_then(|tenants| tenants.reserve(message, now)) {
             return wait(until, RateLimitScope::Lane, 1);
         }
-        if passed < 2 {
-            if let Err(until) = check_direct(&topic.topic_limiter) {
-                return wait(until, RateLimitScope::Partition, 1);
-            }
+        if passed < 2
+            && let Err(until) = check_direct(&topic.topic_limiter)
+        {
+            return wait(until, RateLimitScope::Partition, 1);
         }
-        if passed < 3 {
-            if let Err(until) = check_direct(&self.engine_limiter) {
-                return wait(until, RateLimitScope::Member, 2);
-            }
+        if passed < 3
+            && let Err(until) = check_direct(&self.engine_limiter)
+        {
+            return wait(until, RateLimitScope::Member, 2);
         }
         if self.group_rate.is_some() && self.group_limiter.is_none() {
             return RateLimitDecision::Wait {

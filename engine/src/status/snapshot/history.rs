@@ -111,11 +111,11 @@ impl History {
         let recent = self.events.iter().enumerate().rev().take(FOLDED_WITHIN);
         let mut equal =
             recent.filter(|(_, other)| (other.kind, &other.text) == (event.kind, &event.text));
-        if let Some((index, latest)) = equal.next() {
-            if latest.count > 1 || equal.next().is_some() {
-                event.count += latest.count;
-                Arc::make_mut(&mut self.events).remove(index);
-            }
+        if let Some((index, latest)) = equal.next()
+            && (latest.count > 1 || equal.next().is_some())
+        {
+            event.count += latest.count;
+            Arc::make_mut(&mut self.events).remove(index);
         }
         push_bounded(&mut self.events, event, MAX_EVENTS);
     }

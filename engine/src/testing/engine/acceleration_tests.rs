@@ -256,7 +256,7 @@ fn live_traffic_is_not_accelerated() {
     // Each member has causes and their effects, which wait for several calls.
     let produce = |call_millis| {
         move |pair: &mut Pair, millis: u32| {
-            if millis % 50 == 0 {
+            if millis.is_multiple_of(50) {
                 pair.append(0, false, call_millis);
                 pair.append(1, false, call_millis);
                 let member = millis as usize / 50 % 2;

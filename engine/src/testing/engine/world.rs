@@ -206,12 +206,12 @@ impl TestEngine {
     /// Handlers that still run have no effect.
     pub fn lose(&mut self, topic: &str, partition: i32) -> &mut Self {
         let partition = TopicPartition::new(topic, partition);
-        if self.assigned.remove(&partition) {
-            if let Some(member) = &mut self.member {
-                member.with_log(&mut self.log, |member| {
-                    member.cluster_mut().queue_partition_loss(partition);
-                });
-            }
+        if self.assigned.remove(&partition)
+            && let Some(member) = &mut self.member
+        {
+            member.with_log(&mut self.log, |member| {
+                member.cluster_mut().queue_partition_loss(partition);
+            });
         }
         self
     }

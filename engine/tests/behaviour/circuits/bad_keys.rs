@@ -300,7 +300,7 @@ fn outage_produces_no_dead_letters() {
     ] {
         for ticks_per_record in [1, TICKS_PER_SECOND] {
             let traffic = |service: &mut Service, tick: u32| {
-                service.produce(u32::from(tick % ticks_per_record == 0), GOOD);
+                service.produce(u32::from(tick.is_multiple_of(ticks_per_record)), GOOD);
             };
             let mut service = Service::new(setup);
             // Each partition gets a record, and so is assigned before the outage.

@@ -223,7 +223,11 @@ fn state_matches_commits_under_random_faults() {
                 0 => _ = fixture.cluster.run_uncommitted().engine("g").crash(),
                 1 => _ = fixture.engine().revoke("t", 0).assign("t", 0),
                 2 => _ = fixture.engine().abort_transactions(1),
-                3 => _ = fixture.engine().refuse_dead_letters(number / 24 % 3 == 0),
+                3 => {
+                    _ = fixture
+                        .engine()
+                        .refuse_dead_letters((number / 24).is_multiple_of(3));
+                }
                 4..=9 => _ = fixture.cluster.advance(SECOND / 3),
                 _ => _ = fixture.send(["a", "b", "c"][number / 24 % 3], &[VALUES[number / 72 % 9]]),
             }

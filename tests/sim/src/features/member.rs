@@ -156,7 +156,7 @@ fn core_config(scenario: &Scenario, kind: Kind, seed: u64) -> Config<Record> {
     Config {
         routes: vec![route],
         lease: scenario.lease,
-        first_transaction_bytes: (seed % 3 == 0).then_some(10),
+        first_transaction_bytes: seed.is_multiple_of(3).then_some(10),
         pipelining: scenario.pipelines_outputs.then_some(Pipelining {
             is_skipped: |record| record.id % 5 == 0,
             take_skipped: |record| record.id % 5 == 0,

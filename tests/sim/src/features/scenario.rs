@@ -252,7 +252,7 @@ impl Scenario {
     /// Returns the tenant of a class of keys. One class has none.
     pub(super) fn tenant_of(&self, class: Option<[u8; 1]>) -> Option<[u8; 1]> {
         let [class] = class.unwrap_or_default();
-        Some([class.checked_rem(self.tenants)?]).filter(|_| class != 4)
+        (class != 4).then_some([class.checked_rem(self.tenants)?])
     }
 
     /// Returns true unless a feature rules out deferred keys.

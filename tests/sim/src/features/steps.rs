@@ -131,7 +131,9 @@ impl World {
             self.check_overtaking()?;
         }
         let enabled = self.enabled();
-        if self.steps % WAITS_CHECK_STEPS == 0 || (enabled.is_empty() && self.steps % 4 == 0) {
+        if self.steps.is_multiple_of(WAITS_CHECK_STEPS)
+            || (enabled.is_empty() && self.steps.is_multiple_of(4))
+        {
             self.check_waits(enabled.is_empty())?;
         }
         let Some(step) = self.rng.pick_weighted(&enabled) else {

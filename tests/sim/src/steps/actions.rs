@@ -179,10 +179,10 @@ fn dispatch(
         let member = &mut world.members[index];
         member.in_flight += 1;
         member.membership.on_dispatch(&task.at);
-        if task.at.attempt == 1 {
-            if let Some(left) = &mut member.starts_left {
-                *left -= 1;
-            }
+        if task.at.attempt == 1
+            && let Some(left) = &mut member.starts_left
+        {
+            *left -= 1;
         }
         if let Some(assignment) = member.current(task.at.slot, task.at.epoch) {
             assignment.in_flight.insert(task.at.offset.get());

@@ -182,11 +182,11 @@ pub(super) fn deliver(world: &mut World, index: usize, partition: usize) -> Chec
         member
             .core
             .position_reached(slot, fetched.epoch, position, now);
-        if let Some(assignment) = member.current(slot, fetched.epoch) {
-            if !assignment.revoking {
-                assignment.position_reached(fetched.position);
-                assignment.sequence.log_end = Some(fetched.position);
-            }
+        if let Some(assignment) = member.current(slot, fetched.epoch)
+            && !assignment.revoking
+        {
+            assignment.position_reached(fetched.position);
+            assignment.sequence.log_end = Some(fetched.position);
         }
     }
     execute_actions(world, index)

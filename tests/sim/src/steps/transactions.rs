@@ -222,10 +222,10 @@ fn apply_result_to_model(
         return;
     };
     if result == CommitAnswer::Stored {
-        if let Some(done) = assignment.staged.remove(&offset) {
-            if done.updates {
-                assignment.rider_state.add(offset);
-            }
+        if let Some(done) = assignment.staged.remove(&offset)
+            && done.updates
+        {
+            assignment.rider_state.add(offset);
         }
         return;
     }
@@ -256,10 +256,10 @@ fn apply_result_to_model(
 pub(super) fn stage_dead_letters(world: &mut World, m: usize, staged: &[Staged<Payload>]) {
     for staged in staged {
         let offset = staged.at.offset.get();
-        if let Some(assignment) = world.members[m].current(staged.at.slot, staged.at.epoch) {
-            if assignment.maybe_staged_dead_letters.remove(&offset) {
-                assignment.stage(offset, false, 0);
-            }
+        if let Some(assignment) = world.members[m].current(staged.at.slot, staged.at.epoch)
+            && assignment.maybe_staged_dead_letters.remove(&offset)
+        {
+            assignment.stage(offset, false, 0);
         }
     }
 }

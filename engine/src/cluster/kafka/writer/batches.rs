@@ -227,10 +227,10 @@ impl TopicInFlight {
         if limit.draining || limit.accepted < limit.max_bytes {
             return;
         }
-        if let Some((max_bytes, since)) = &mut limit.too_large {
-            if since.elapsed() >= RETRY_LARGER_AFTER {
-                (*max_bytes, *since) = (max_bytes.saturating_mul(2), Instant::now());
-            }
+        if let Some((max_bytes, since)) = &mut limit.too_large
+            && since.elapsed() >= RETRY_LARGER_AFTER
+        {
+            (*max_bytes, *since) = (max_bytes.saturating_mul(2), Instant::now());
         }
         limit.bisecting = limit
             .bisecting

@@ -230,7 +230,7 @@ impl Writer {
             };
             let mut reports = self.producers.poll(timeout).into_iter();
             while let Some(DeliveryReport { number, result }) = reports.next() {
-                if reports.len() % REPORTS_PER_PREFETCH == 0 {
+                if reports.len().is_multiple_of(REPORTS_PER_PREFETCH) {
                     self.prefetch_for(reports.as_slice());
                 }
                 self.handle_report(number, result.map_err(|failure| *failure));

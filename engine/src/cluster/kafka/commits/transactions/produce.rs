@@ -110,7 +110,7 @@ impl Transactor {
             if progress.abort_error.is_some() {
                 break;
             }
-            if self.state.last_sequence % RECORDS_PER_POLL == 0 {
+            if self.state.last_sequence.is_multiple_of(RECORDS_PER_POLL) {
                 progress.poll_reports(&mut self.producers, &mut self.state.batches, Duration::ZERO);
             }
         }
