@@ -172,7 +172,9 @@ fn run_checked(command: &mut Command) -> Output {
 
 /// Builds a minimal root filesystem for the command.
 fn copy_shared_libraries(root: &Path) {
-    for library in shared_libraries() {
+    // Without its cache the loader finds only the libraries in its default directories.
+    let cache = Some(PathBuf::from("/etc/ld.so.cache")).filter(|cache| cache.exists());
+    for library in shared_libraries().into_iter().chain(cache) {
         let destination = root.join(library.strip_prefix("/").unwrap_or(&library));
         fs::create_dir_all(
             destination
