@@ -25,6 +25,8 @@ pub(crate) fn write() -> io::Result<()> {
     modules.sort();
     let out = env::var("OUT_DIR").map_err(io::Error::other)?;
     let book = module(INDEX, "book", &modules.concat())?;
+    // A link's text can equal its page's name, as in `[tenants](tenants.md)`.
+    let book = format!("#[allow(rustdoc::redundant_explicit_links)]\n{book}");
     fs::write(Path::new(&out).join("book.rs"), book)
 }
 
