@@ -240,6 +240,12 @@ impl CommitMap {
         (self.span > 0).then(|| self.payload.bytes.len() as f64 / self.span as f64)
     }
 
+    /// Returns true if the map has holes or key offsets.
+    #[doc(hidden)]
+    pub fn has_holes(&self) -> bool {
+        self.has_holes
+    }
+
     /// Returns true if there is a map but it does not fit, so that the text omits it.
     pub fn is_stripped(&self) -> bool {
         self.has_holes && !self.fits

@@ -24,10 +24,10 @@ pub trait RiderState: Clone + Send + Sync + 'static {
     /// update exactly once.
     fn apply(&mut self, update: &Self::Update);
 
-    /// Returns the state as a rider. `None` means that the state is empty, and removes the stored rider.
+    /// Returns the state as a rider. `None` or no bytes mean that the state is empty, and remove the stored rider.
     ///
-    /// If the state does not fit into `max_bytes`, return it anyway. The commit then says that it was dropped, and the next
-    /// owner reports the loss.
+    /// If the state does not fit into `max_bytes`, return it anyway. The commit then waits for a shorter hole map. A state
+    /// that fits beside none stops the member.
     fn encode(&self, max_bytes: usize) -> Option<Vec<u8>>;
 }
 

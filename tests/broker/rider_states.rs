@@ -235,12 +235,8 @@ fn panic_leaves_the_commit_intact() {
 #[test]
 fn removed_and_dropped_states_are_reported() {
     in_each_mode(|counter| {
-        counter.run_one(counter.member(Fault::Encodes(None))).end();
-        assert!(counter.has_logged("`RiderState::encode` returned `None`"));
-        counter
-            .run_one(counter.member(Fault::Encodes(Some(vec![1; 9_000]))))
-            .end();
-        assert_eq!(counter.stored(), (3, Rider::Dropped));
+        counter.run_one(counter.stateless()).end();
+        assert_eq!(counter.stored(), (2, Rider::Dropped));
         assert!(!counter.has_logged("rider-state-lost"));
         let member = counter.member(Fault::None).start();
         member.until("a trouble", |status| {
@@ -251,6 +247,9 @@ fn removed_and_dropped_states_are_reported() {
         });
         assert!(counter.has_logged("rider-state-lost"));
         member.end();
+        counter.run_one(counter.member(Fault::None)).end();
+        counter.run_one(counter.member(Fault::Encodes(None))).end();
+        assert!(counter.has_logged("`RiderState::encode` returned `None`"));
     });
 }
 
@@ -306,24 +305,90 @@ fn undecodable_metadata_is_an_unreadable_rider() {
 }
 
 #[test]
-fn state_without_space_for_its_marker_is_reported() {
+fn oversized_state_leaves_the_commit_intact() {
     in_each_mode(|counter| {
+        counter.world.fill(1, 1);
         // The shard alone fills this limit.
         let tight = |it: Builder| {
             causal(it)
                 .metadata_limit(36)
                 .map_format(keyway::MapFormat::Java)
         };
-        let member = counter.run_one(counter.member(Fault::None).with(tight));
-        member.until("a trouble", |status| {
+        for member in [
+            counter.member(Fault::Encodes(Some(vec![1; 9_000]))),
+            counter.member(Fault::None).with(tight),
+        ] {
+            let error = member.start().join_failed();
+            assert!(matches!(error, StopReason::RiderState { .. }), "{error}");
+            assert_eq!(counter.stored(), counted(1));
+        }
+    });
+}
+
+/// The number of done records, padded to 2,500 bytes.
+#[derive(Clone)]
+struct LargeCount(u64);
+
+impl LargeCount {
+    fn of(rider: &Rider) -> Option<Self> {
+        Some(Self(u64::from_be_bytes(*rider.bytes()?.first_chunk()?)))
+    }
+}
+
+impl RiderState for LargeCount {
+    type Update = ();
+
+    fn apply(&mut self, (): &()) {
+        self.0 += 1;
+    }
+
+    fn encode(&self, _: usize) -> Option<Vec<u8>> {
+        let mut bytes = self.0.to_be_bytes().to_vec();
+        bytes.resize(2_500, 7);
+        Some(bytes)
+    }
+}
+
+// check: guarantee
+#[test]
+fn large_state_survives_a_full_map() {
+    crate::in_parallel(Protocol::ALL, |protocol| {
+        let counter = Counter {
+            world: World::new(1),
+            mode: COMMIT_MODES[0],
+        };
+        counter.world.fill(60_000, 60_000);
+        let handler = |record: &Record| {
+            if crate::pseudo_random_bit(record.offset()) {
+                let after = Some(Duration::from_secs(3_600));
+                return Outcome::Retry { after };
+            }
+            Outcome::done_with(())
+        };
+        let member = counter
+            .world
+            .member("member")
+            .protocol(protocol)
+            .with(move |builder| {
+                builder
+                    .handler(handler)
+                    .rider_state(|it| LargeCount::of(&it.rider).unwrap_or(LargeCount(0)))
+            });
+        let member = member.start();
+        member.until("a full map", |status| {
             status
                 .troubles
                 .iter()
-                .any(|it| it.kind == TroubleKind::RiderStateLost)
+                .any(|it| it.kind == TroubleKind::MapFull)
         });
-        member.end();
-        assert_eq!(counter.stored(), (2, Rider::None));
-        assert!(counter.has_logged("nor for the marker"));
+        member.stop(STEP_TIMEOUT);
+        let summary = member.join();
+        assert!(
+            summary.all_committed && summary.records > 10_000,
+            "{summary:?}"
+        );
+        let stored = LargeCount::of(&counter.stored().1).map(|it| it.0);
+        assert_eq!(stored, Some(summary.records));
     });
 }
 

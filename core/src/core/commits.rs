@@ -224,6 +224,24 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
+    /// Event: the partition's rider state adds `bytes` to the rider. From now on the hole map leaves space for it, and no commit
+    /// is planned in which it would not fit. Call this with the restored rider, and before the response to each plan that has
+    /// encoded the state.
+    #[doc(hidden)]
+    pub fn state_measured(&mut self, slot: PartitionSlot, bytes: usize, now: Timestamp) {
+        let partition = &mut self.partitions[slot.index()];
+        partition.rider.record_state_size(bytes);
+        // A restored map may have no space beside the first estimate. Without a completion, no commit would correct that.
+        let is_estimate = partition
+            .rider
+            .state_size()
+            .is_some_and(|it| !it.is_settled());
+        if is_estimate && (partition.map.holes > 0 || !partition.deferred.is_empty()) {
+            self.rewrite_rider(slot);
+        }
+        self.measure_map(slot, now);
+    }
+
     pub(super) fn refresh_if_due(&mut self, now: Timestamp) {
         if now >= self.refresh_deadline() {
             self.commit_now(CommitReason::Refresh, None, now);

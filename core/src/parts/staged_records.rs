@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use keyway_offsets::{Limits, Offset, Progress, Tracker, plain_text_len};
-use keyway_rider::{CommitMap, MapFormat};
+use keyway_offsets::{Offset, Progress, Tracker};
 
 use super::deferred_keys::DeferredKeys;
 use crate::base::{Carried, LaneId, Mutant, StageOrder, Staged, mutated};
-use crate::parts::commits::schedule::Commits;
+use crate::parts::commits::map_budget::HoleMapBudget;
 
 /// The records of one partition that are finished but neither complete nor in the transaction in flight.
 #[derive(Debug)]
@@ -196,48 +195,5 @@ impl<P> StagedRecords<P> {
                 && !mutated(Mutant::LaterOutputsStay)
         }));
         back.sort_by_key(|staged| staged.at.offset);
-    }
-}
-
-/// The metadata limits left for a hole map after the gate's rider, in each format that a commit may use.
-pub(crate) struct HoleMapBudget {
-    java: Limits,
-    compact: Option<Limits>,
-    rider_chars: usize,
-}
-
-impl HoleMapBudget {
-    /// Creates the budget. `rider_chars` is the rider's length in Base64, an upper bound on its length in the compact
-    /// format.
-    pub(crate) fn new(commits: &Commits, rider_chars: usize) -> Self {
-        let beside_rider = |format: MapFormat| {
-            let limits = format.limits(commits.limits());
-            limits.capped_at(limits.cap_chars.saturating_sub(rider_chars))
-        };
-        let is_compact = commits.format() == MapFormat::Compact;
-        Self {
-            java: beside_rider(MapFormat::Java),
-            compact: is_compact.then(|| beside_rider(MapFormat::Compact)),
-            rider_chars,
-        }
-    }
-
-    /// Returns the length of the metadata that carries `progress` and the gate's rider.
-    fn chars(&self, progress: &Progress) -> usize {
-        let format = self.compact.map_or(MapFormat::Java, |_| MapFormat::Compact);
-        CommitMap::of_progress(format, progress, &self.java).inner_chars() + self.rider_chars
-    }
-
-    /// Returns true if the commit will carry `progress`. [`CommitMap::in_format`] uses Java's format where only that fits.
-    fn fits(&self, progress: &Progress) -> bool {
-        let (map, java) = (progress.map(), &self.java);
-        if !progress.key_offsets().is_empty() {
-            return !CommitMap::of_progress(MapFormat::Compact, progress, java).is_stripped();
-        }
-        let is_plain = map.span() <= java.max_window && plain_text_len(map) <= java.cap_chars;
-        let fits_compact = |limits| !CommitMap::compact(map, &limits, None).is_stripped();
-        is_plain
-            || self.compact.is_some_and(fits_compact)
-            || !CommitMap::new(map, java).is_stripped()
     }
 }

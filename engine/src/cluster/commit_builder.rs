@@ -44,8 +44,8 @@ impl CommitBuilder {
         offset: &CommitOffset<'_>,
     ) {
         self.owned.record_stored(part, &encoded.rider, offset);
-        if let Some(omission) = encoded.omission {
-            self.owned.record_omission(omission, offset);
+        if encoded.is_trimmed {
+            self.owned.record_omission(offset);
         }
         encoded.record_stored(&offset.tp, &plan.limits);
         if let Some(observer) = &self.observer {

@@ -17,7 +17,6 @@ use self::overdue::OverdueWarningLogged;
 use self::sent::SentCommits;
 use self::supplied::SuppliedRider;
 use crate::api::errors::stop::StopReason;
-use crate::cluster::metadata::encoder::Omission;
 use crate::kafka::{ClientError, CommitOffset, TopicPartition};
 
 /// One assignment of one partition.
@@ -44,8 +43,8 @@ pub(crate) struct OwnedPartitions {
     write_cancellations: AtomicU64,
     /// Why a rider state could not be encoded, until the member takes it with that commit's response.
     encode_error: Mutex<Option<StopReason>>,
-    /// What the stored commits have omitted, each with its offset, until the member takes that with their response.
-    omissions: Mutex<Vec<(Omission, TopicPartition, i64)>>,
+    /// The commits that were stored without their hole map and rider, until the member takes them with their response.
+    omissions: Mutex<Vec<(TopicPartition, i64)>>,
 }
 
 #[derive(Debug)]
@@ -56,6 +55,8 @@ struct Assignment {
     /// The rider stored with the committed offset.
     rider: Rider,
     supplied: SuppliedRider,
+    /// What the rider state adds to the rider, until the member takes that with the commit's response.
+    state_bytes: Option<usize>,
     /// `None` until the group has a commit for this log.
     stored: Option<StoredCommit>,
     sent: SentCommits,
@@ -77,15 +78,15 @@ impl OwnedPartitions {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn record_omission(&self, omission: Omission, commit: &CommitOffset<'_>) {
+    pub(crate) fn record_omission(&self, commit: &CommitOffset<'_>) {
         let mut omissions = self
             .omissions
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        omissions.push((omission, commit.tp.clone(), commit.offset));
+        omissions.push((commit.tp.clone(), commit.offset));
     }
 
-    pub(crate) fn take_omissions(&self) -> Vec<(Omission, TopicPartition, i64)> {
+    pub(crate) fn take_omissions(&self) -> Vec<(TopicPartition, i64)> {
         std::mem::take(
             &mut self
                 .omissions
@@ -105,6 +106,7 @@ impl OwnedPartitions {
             epoch,
             may_write: true,
             supplied: SuppliedRider::restored(sections_of(&rider).application),
+            state_bytes: None,
             rider,
             sent: SentCommits::restored(stored.as_ref()),
             stored,
@@ -186,6 +188,14 @@ impl OwnedPartitions {
     /// Returns the partition's last committed rider.
     pub(crate) fn rider(&self, slot: PartitionSlot, epoch: Epoch) -> Option<Rider> {
         self.with_assignment((slot, epoch), |it| it.rider.clone())
+    }
+
+    pub(crate) fn record_state_bytes(&self, assignment: AssignmentId, bytes: usize) {
+        self.with_assignment(assignment, |it| it.state_bytes = Some(bytes));
+    }
+
+    pub(crate) fn take_state_bytes(&self, assignment: AssignmentId) -> Option<usize> {
+        self.with_assignment(assignment, |it| it.state_bytes.take())?
     }
 
     /// Returns true if the partition's last committed descriptor lists the group's topics.

@@ -132,7 +132,7 @@ impl<C: Cluster> Member<C> {
         }
         self.notify_stored(finished, &OutputEnds::new(), now);
         self.partitions
-            .end_supplied_riders(&mut self.core, &self.cx, finished, false, now);
+            .end_riders(&mut self.core, &self.cx, finished, false, now);
         let mut parts = finished.partitions.iter();
         if parts.all(|part| part.answer != CommitAnswer::Unknown) {
             self.membership.on_coordinator_response();
@@ -153,7 +153,7 @@ impl<C: Cluster> Member<C> {
             .advance_changelogs(&self.cx, finished, &response.ends);
         self.notify_stored(finished, &response.ends, now);
         self.partitions
-            .end_supplied_riders(&mut self.core, &self.cx, finished, true, now);
+            .end_riders(&mut self.core, &self.cx, finished, true, now);
         self.writes
             .on_transaction_finished(&self.cx, &mut response, now);
         if !response.got_no_response {

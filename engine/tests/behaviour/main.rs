@@ -56,6 +56,7 @@ mod rejected_outputs;
 mod reruns;
 mod retention;
 mod rider_sections;
+mod rider_state_size;
 mod riders;
 mod running;
 mod shorthands;

@@ -358,33 +358,6 @@ fn broken_state_stops_without_a_commit() {
     }
 }
 
-#[test]
-fn state_is_never_committed_without_its_map() {
-    // Twelve Base64 characters can't hold both the state and the hole map of these records.
-    let builder = base_builder()
-        .map_format(keyway::MapFormat::Java)
-        .metadata_limit(12)
-        .metadata_threshold(1.0)
-        .rider_state(restored)
-        .handler(|record: &Record| match record.offset() {
-            0 => Outcome::Retry {
-                after: Some(3_600 * SECOND),
-            },
-            _ => Outcome::done_with(1_u64),
-        });
-    let mut engine = engine(builder);
-    for key in 0..100 {
-        engine.feed("t", 0, key.to_string(), "v");
-    }
-    engine.run().advance(SECOND);
-    let commit = engine.committed("t", 0).expect("a commit");
-    assert_eq!(
-        (commit.offset, &commit.rider),
-        (0, &Rider::Dropped),
-        "{commit:?}"
-    );
-}
-
 #[cfg(not(on_broker))] // In-memory only: the test revokes or loses partitions on demand.
 #[test]
 fn final_commit_picks_up_changed_rider() {

@@ -1,7 +1,7 @@
-//! Detects a partition whose transactions can't fit into the offset metadata, however long it waits.
+//! Detects a partition whose commits can't fit into the offset metadata, however long it waits.
 //!
-//! Back-pressure keeps a map within the limit, unless the limit was lowered after the map had grown. The map then fits
-//! again only once most of its holes are closed in one transaction, and the buffers may be too small for that.
+//! Back-pressure keeps a map within the limit, unless the limit was lowered or a rider state has outgrown its space. The map
+//! then fits again only once many of its holes are closed. Those records may be stuck, or too many for one transaction.
 
 use std::time::Duration;
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 use keyway_rider::{Rider, Sections, StateCell, StateFault, Update};
 
+use super::state_size::StateSize;
 use crate::base::{
     CommitAnswer, Missing, Mutant, PlannedRider, RiderSource, Staged, Timestamp, mutated,
 };
@@ -35,6 +36,8 @@ pub(crate) struct PartitionRider {
     state: Option<StateCell>,
     /// The rider state that the transaction in flight will commit.
     staged: Option<StateCell>,
+    /// `None` until the driver reports a size.
+    state_size: Option<StateSize>,
     /// True if the loss of the state was reported.
     is_loss_reported: bool,
     pub(crate) final_commit: FinalRider,
@@ -88,6 +91,14 @@ impl PartitionRider {
 
     pub(crate) fn attach(&mut self, state: StateCell) {
         self.state = Some(state);
+    }
+
+    pub(crate) fn state_size(&self) -> Option<&StateSize> {
+        self.state_size.as_ref()
+    }
+
+    pub(crate) fn record_state_size(&mut self, bytes: usize) {
+        self.state_size.get_or_insert_default().record(bytes);
     }
 
     pub(crate) fn require_final(&mut self) {

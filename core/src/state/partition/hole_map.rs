@@ -17,13 +17,13 @@
 //!   the metadata limit (the cap), whichever of the records up to there complete. Without the horizon, a fast handler
 //!   with thousands of records in flight would jump from below the threshold to above the cap.
 //!
-//! A commit prefers the gate's rider (a causal shard) to the map, so both limits derive from the space that it leaves.
-//! An application's rider gives way to the map, and does not count.
+//! A commit must carry the gate's rider (a causal shard) and a rider state, so both limits derive from the space that they
+//! leave. A supplier's rider gives way to the map, and does not count.
 
 use keyway_offsets::{
     HoleMap, Limits, Offset, Tracker, encode_compact, encode_payload, plain_text_len, text,
 };
-use keyway_rider::MapFormat;
+use keyway_rider::{MapFormat, most_bytes, rider_chars};
 
 use super::Partition;
 use crate::base::{Mutant, mutated};
@@ -35,8 +35,8 @@ pub(crate) struct HoleMapPressure {
     pub(crate) over_threshold: bool,
     /// The length of the encoded hole map and the space reserved for key offsets, in characters.
     pub(crate) chars: usize,
-    /// The bytes left to the gate's rider, with its framing and growth.
-    gate_bytes: usize,
+    /// The bytes left to the gate's rider and the rider state, with their framing and growth.
+    rider_bytes: usize,
     /// The number of incomplete offsets in the map.
     pub(crate) holes: u64,
     /// The highest offset that was ever dispatched. Unlike the other fields, it is always current.
@@ -58,7 +58,7 @@ impl Default for HoleMapPressure {
         Self {
             over_threshold: false,
             chars: 0,
-            gate_bytes: 0,
+            rider_bytes: 0,
             holes: 0,
             highest_started: -1,
             horizon: -1,
@@ -87,9 +87,9 @@ const RUNS_PER_COMPLETION_WHILE_BLOCKING: u64 = 32;
 /// A safety margin below the metadata limit, in bytes, that the horizon leaves for compression overhead.
 const COMPRESSION_MARGIN_BYTES: usize = 64;
 /// A shard's offsets are varints, so it grows even without new entries. The map leaves it this many bytes for its own
-/// partition's offset, and one more per 16 bytes for those of its entries.
-const GATE_GROWTH_BYTES: usize = 8;
-const GATE_BYTES_PER_GROWTH_BYTE: usize = 16;
+/// partition's offset, and one more per 16 bytes for those of its entries. A rider state gets the same.
+const RIDER_GROWTH_BYTES: usize = 8;
+const RIDER_BYTES_PER_GROWTH_BYTE: usize = 16;
 /// The cost of an offset above the highest complete one, in quarter bits: two bits. A bitmap needs one; the other
 /// allows for compression getting worse as the content changes.
 const OFFSET_QUARTER_BITS: u64 = 8;
@@ -107,7 +107,7 @@ impl HoleMapPressure {
         self.highest_started = self.highest_started.max(offset.get());
     }
 
-    /// Returns the max bytes of the gate's rider and the tracker's compact map, whichever of its holes and the started records complete.
+    /// Returns the max bytes of the riders and the tracker's compact map, whichever of its holes and the started records complete.
     pub(crate) fn worst_case_bytes(&self, tracker: &Tracker) -> usize {
         let map = tracker.snapshot();
         let ahead = u64::try_from(self.highest_started.saturating_sub(map.highest())).unwrap_or(0);
@@ -122,7 +122,7 @@ impl HoleMapPressure {
             / (8 * 8);
         by_holes
             .min(by_span as usize)
-            .saturating_add(COMPRESSION_MARGIN_BYTES + self.gate_bytes)
+            .saturating_add(COMPRESSION_MARGIN_BYTES + self.rider_bytes)
     }
 }
 
@@ -192,10 +192,6 @@ impl<P> Partition<P> {
     /// Measures the encoded hole map, and updates which offsets may start. `gate_chars` is the length of the gate's rider
     /// in Base64.
     pub(crate) fn measure_map(&mut self, format: MapFormat, broker: &Limits, gate_chars: usize) {
-        let gate_bytes = match text::bytes_within(gate_chars) {
-            0 => 0,
-            bytes => bytes + GATE_GROWTH_BYTES + bytes / GATE_BYTES_PER_GROWTH_BYTE,
-        };
         let map = self.tracker.snapshot();
         // Key offsets are always written with a compact map.
         let reserved = self.deferred.reserved_bytes();
@@ -204,7 +200,13 @@ impl<P> Partition<P> {
         } else {
             format
         };
-        let limits = limits_beside(gate_bytes, format, broker);
+        let mut rider_bytes = with_growth(gate_chars);
+        if let Some(state) = self.rider.state_size() {
+            let state_bytes = with_growth(rider_chars(state.expected_bytes(format, broker)));
+            let max_bytes = text::bytes_within(rider_chars(most_bytes(broker)));
+            rider_bytes = (rider_bytes + state_bytes).min(max_bytes);
+        }
+        let limits = limits_beside(rider_bytes, format, broker);
         let (chars, coded_runs) = match format {
             MapFormat::Compact => {
                 let bytes = compact_bytes(&map).saturating_add(reserved);
@@ -225,21 +227,29 @@ impl<P> Partition<P> {
         self.map = HoleMapPressure {
             over_threshold: limits.hold_back(chars, map.span()),
             chars,
-            gate_bytes,
+            rider_bytes,
             holes: map.hole_count(),
             highest_started: self.map.highest_started,
             horizon: horizon.min(widest),
-            safe_span: span_that_always_fits(format, broker, gate_bytes, reserved),
+            safe_span: span_that_always_fits(format, broker, rider_bytes, reserved),
             coded_runs,
             completions_since_measured: 0,
         };
     }
 }
 
-/// Returns the limits for a map of this format that shares the metadata with `gate_bytes`.
-fn limits_beside(gate_bytes: usize, format: MapFormat, broker: &Limits) -> Limits {
+/// Returns the bytes to leave for a rider of this length in Base64.
+fn with_growth(chars: usize) -> usize {
+    match text::bytes_within(chars) {
+        0 => 0,
+        bytes => bytes + RIDER_GROWTH_BYTES + bytes / RIDER_BYTES_PER_GROWTH_BYTE,
+    }
+}
+
+/// Returns the limits for a map of this format that shares the metadata with `rider_bytes`.
+fn limits_beside(rider_bytes: usize, format: MapFormat, broker: &Limits) -> Limits {
     let limits = format.limits(broker);
-    let gate_chars = format.alphabet().chars_of(gate_bytes);
+    let gate_chars = format.alphabet().chars_of(rider_bytes);
     limits.lowered_to(limits.cap_chars.saturating_sub(gate_chars))
 }
 
@@ -250,25 +260,25 @@ fn hole_quarter_bits(map: &HoleMap) -> u64 {
     holes.saturating_mul(HOLE_QUARTER_BITS + u64::from(hole_distance.ilog2()) + 1)
 }
 
-/// Returns the widest offset range for which every hole map fits into the metadata limit, beside the gate's rider and
+/// Returns the widest offset range for which every hole map fits into the metadata limit, beside the riders and
 /// the bytes `reserved` for key offsets. Without those, Java's bitmap is the fallback of both formats.
 fn span_that_always_fits(
     format: MapFormat,
     broker: &Limits,
-    gate_bytes: usize,
+    rider_bytes: usize,
     reserved: usize,
 ) -> u64 {
     let bitmap = if reserved > 0 {
         1
     } else {
-        limits_beside(gate_bytes, MapFormat::Java, broker).span_that_always_fits()
+        limits_beside(rider_bytes, MapFormat::Java, broker).span_that_always_fits()
     };
     if format != MapFormat::Compact {
         return bitmap;
     }
     let bytes = format
         .alphabet()
-        .bytes_within(limits_beside(gate_bytes, format, broker).cap_chars);
+        .bytes_within(limits_beside(rider_bytes, format, broker).cap_chars);
     let eighths = bytes.saturating_sub(COMPRESSION_MARGIN_BYTES + reserved) as u64 * 8 * 8;
     bitmap.max((eighths / COMPACT_OFFSET_EIGHTH_BITS).min(broker.max_window))
 }

@@ -2,9 +2,9 @@
 //! written within its timeout.
 
 use crate::base::{Gate, PartitionSlot, StageOrder, Timestamp};
+use crate::parts::commits::map_budget::HoleMapBudget;
 use crate::parts::commits::schedule::Commits;
 use crate::parts::commits::staging::Staging;
-use crate::parts::staged_records::HoleMapBudget;
 use crate::state::partition::Partition;
 
 /// Handler that computes where the next transaction ends in the staging order.
@@ -29,7 +29,7 @@ impl<P, G: Gate<P>> TransactionBound<'_, P, G> {
                     continue;
                 }
                 let chars = self.gate.rider_chars(PartitionSlot(index as u32));
-                let budget = HoleMapBudget::new(self.commits, chars);
+                let budget = HoleMapBudget::new(self.commits, chars, partition.rider.state_size());
                 let left = partition.staged_records.first_excluded(
                     (&partition.tracker, &partition.deferred),
                     &budget,

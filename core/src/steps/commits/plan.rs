@@ -15,8 +15,9 @@ use crate::base::{
     Action, CommitOverflow, CommitPlan, CommitReason, Gate, Mutant, PartitionPlan, PartitionSlot,
     Plan, PlanId, StageOrder, Staged, Timestamp, mutated,
 };
+use crate::parts::commits::map_budget::HoleMapBudget;
 use crate::parts::commits::overflow::OverflowWatch;
-use crate::parts::staged_records::{HoleMapBudget, StagedSelection};
+use crate::parts::staged_records::StagedSelection;
 
 /// The parameters of a commit plan.
 struct PlanRequest<'s> {
@@ -91,6 +92,10 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         if self.commits.has_ended || !self.gate.riders_fit(most_bytes(self.commits.limits())) {
             return None;
         }
+        if keeps_cut && !self.config.transactional && !self.cut_fits(reason, now) {
+            self.commits.mark_changed();
+            return None;
+        }
         let request = PlanRequest {
             reason,
             // A consistent cut must include the earlier completions of every partition, so `slots` is ignored.
@@ -122,7 +127,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             };
             let cover = self.select_for_commit(slot, bound, now);
             match &cover {
-                Some(cover) if cover.staged.is_empty() => {}
+                Some(cover) if self.config.transactional && cover.staged.is_empty() => {}
                 Some(_) => self.partitions[slot.index()].overflow = OverflowWatch::default(),
                 None if reason == CommitReason::Periodic => self.check_overflow(slot, now),
                 None => {}
@@ -162,6 +167,30 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         })
     }
 
+    /// Returns false if a partition's hole map leaves no space for its rider state. Without transactions, a consistent cut
+    /// can't leave out any completion, so it waits for that partition.
+    fn cut_fits(&mut self, reason: CommitReason, now: Timestamp) -> bool {
+        let mut fits = true;
+        for slot in self.slots() {
+            let has_state = self.partitions[slot.index()].rider.state_size().is_some();
+            if has_state
+                && self.needs_commit(slot)
+                && self.select_for_commit(slot, StageOrder::END, now).is_none()
+            {
+                fits = false;
+                if reason == CommitReason::Periodic {
+                    self.check_overflow(slot, now);
+                }
+            }
+        }
+        fits
+    }
+
+    fn map_budget(&self, slot: PartitionSlot) -> HoleMapBudget {
+        let state = self.partitions[slot.index()].rider.state_size();
+        HoleMapBudget::new(self.commits, self.gate.rider_chars(slot), state)
+    }
+
     /// Decides whether a commit plan made now includes this partition.
     fn inclusion_of(
         &self,
@@ -198,9 +227,9 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         bound: StageOrder,
         now: Timestamp,
     ) -> Option<StagedSelection<P>> {
+        let budget = self.map_budget(slot);
         let partition = &mut self.partitions[slot.index()];
         let cover = if self.config.transactional {
-            let budget = HoleMapBudget::new(self.commits, self.gate.rider_chars(slot));
             let finished = (&partition.tracker, &partition.deferred);
             let staged = &mut partition.staged_records;
             // The record that would shorten the map may wait for the ledger.
@@ -209,8 +238,11 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
                 .select_for_commit(finished, &budget, bound)
                 .or_else(|| is_awaited.then(|| staged.select_none(finished, &budget))?)
         } else {
-            Some(StagedSelection {
-                progress: partition.progress(),
+            // Without a rider state, a map that is too long is omitted, which only repeats work.
+            let progress = partition.progress();
+            let fits = partition.rider.state_size().is_none() || budget.fits(&progress);
+            fits.then(|| StagedSelection {
+                progress,
                 staged: Vec::new(),
                 includes_all_staged: true,
             })
@@ -230,12 +262,16 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
 
     /// Gives up on a partition that commits nothing, if waiting or running its records again has not helped.
     fn check_overflow(&mut self, slot: PartitionSlot, now: Timestamp) {
+        let budget = self.map_budget(slot);
         let partition = &mut self.partitions[slot.index()];
-        let budget = HoleMapBudget::new(self.commits, self.gate.rider_chars(slot));
         let finished = (&partition.tracker, &partition.deferred);
-        let chars = partition
-            .staged_records
-            .overflowing_chars(finished, &budget);
+        let chars = if self.config.transactional {
+            partition
+                .staged_records
+                .overflowing_chars(finished, &budget)
+        } else {
+            Some(budget.chars(&partition.progress()))
+        };
         let is_active = partition.in_flight > 0 || partition.paused_by_user;
         let version = partition.version();
         let gives_up = partition

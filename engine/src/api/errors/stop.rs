@@ -113,8 +113,8 @@ pub enum StopReason {
         /// The setting of this member that conflicts with them.
         conflict: String,
     },
-    /// A partition's [rider state](crate::Builder::rider_state) could not be restored, updated or encoded. Its last commit is
-    /// intact.
+    /// A partition's [rider state](crate::Builder::rider_state) could not be restored, updated or encoded, or is too large for
+    /// any commit. Its last commit is intact.
     #[error(
         "the rider state of {partition} can't be continued, since {}. Its last commit is intact: fix the program, or run the \
          previous version. To start from `Rider::None`, stop the group and run `keyway group scrub`",
@@ -248,8 +248,8 @@ pub enum StopReason {
         /// The offset that the hook asked about.
         offset: i64,
     },
-    /// With transactions, a partition's hole map exceeds the [metadata limit](crate::Builder::metadata_limit), and the
-    /// records that would shorten it don't fit into one transaction. Nothing is lost.
+    /// With transactions or a rider state, a partition's commit exceeds the [metadata limit](crate::Builder::metadata_limit).
+    /// The records that would shorten its hole map are stuck, or don't fit into one transaction. Nothing is lost.
     #[error(
         "the commit of {partition} needs {chars} characters of offset metadata, and the limit is {limit}: raise \
          `metadata_limit` and the brokers' `offset.metadata.max.bytes` until the partition has caught up"

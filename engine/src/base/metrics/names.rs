@@ -248,9 +248,8 @@ metrics! {
     METADATA_STRIPPED = "keyway_metadata_stripped_total", Counter;
     /// Bytes of each rider in an acknowledged commit.
     RIDER_BYTES = "keyway_rider_bytes", Histogram(SIZE_BUCKETS);
-    /// Acknowledged partition commits without their rider. `map_stripped`: a state without its map would count records
-    /// twice. `not_asked`: other partitions had used up the timeout.
-    RIDER_DROPPED = "keyway_rider_dropped_total", Counter [reason: no_room map_stripped no_supplier state_lost not_asked
+    /// Acknowledged partition commits without their rider. `not_asked`: other partitions had used up the timeout.
+    RIDER_DROPPED = "keyway_rider_dropped_total", Counter [reason: no_room no_supplier not_asked
         panicked timed_out busy empty oversized];
     /// Failures of the application's rider supplier or state. `busy`: an earlier call has not returned. `wrong_update`,
     /// `state_panicked`: a handler's update could not be applied.

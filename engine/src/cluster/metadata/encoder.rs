@@ -1,8 +1,7 @@
 //! Builds the offset metadata of one commit: encodes each hole map, requests each partition's rider once, and combines
 //! the map with the rider.
 //!
-//! A rider state is never stored without its map, because the repeated records would count twice. A supplier's rider
-//! is, since it must tolerate repeats anyway.
+//! A supplier's rider descends the budget ladder. A rider state does not: see `state.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +19,7 @@ use rayon::prelude::*;
 
 use super::runner::{CallError, RiderRunner};
 use super::sections::RiderCapacity;
+use super::state::{NoState, fit_state};
 use super::stored::{has_stored_rider, still_valid_rider};
 use crate::api::rider::{
     RiderContext, RiderReason, RiderSettings, Riders, count_supplier_failure, state_error,
@@ -56,16 +56,8 @@ pub(crate) enum Trim {
     TopicLists,
     /// The descriptors say nothing of causal delivery.
     GatedTopics,
+    /// Never with a rider state.
     MapsAndRiders,
-}
-
-/// A loss that only the writer of a commit can report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Omission {
-    /// The request had no space for the hole map or the application's rider.
-    MapAndRider,
-    /// The rider state was dropped, and so was the marker.
-    UnmarkedState,
 }
 
 impl From<MapFormat> for MapEncoding {
@@ -90,7 +82,8 @@ pub(crate) struct EncodedMetadata {
     pub(crate) rider: Rider,
     /// Why the metadata carries no rider although it should.
     drop_reason: Option<&'static str>,
-    pub(crate) omission: Option<Omission>,
+    /// True if the request had no space for the hole map or the application's rider, which only its writer can report.
+    pub(crate) is_trimmed: bool,
     /// The hole map's encoded bytes per offset in its range; `None` without a map.
     density: Option<f64>,
     /// True if only the rider could have changed, and it is unchanged or unavailable.
@@ -138,6 +131,7 @@ struct RiderRequest<'r> {
     part: &'r PartitionPlan,
     name: &'r TopicPartition,
     timestamp: Option<i64>,
+    format: MapFormat,
     capacity: &'r RiderCapacity<'r>,
     /// When the commit's first rider was requested.
     began: Instant,
@@ -193,6 +187,10 @@ impl MetadataEncoder {
         }
     }
 
+    pub(crate) fn has_rider_state(&self) -> bool {
+        matches!(self.settings.riders, Riders::State(_))
+    }
+
     /// Returns the metadata for each partition of `plan`, or `None` if the plan must not be committed because a rider state is missing.
     pub(crate) fn encode(
         &mut self,
@@ -213,9 +211,16 @@ impl MetadataEncoder {
         };
         let began = Instant::now();
         let parts = plan.partitions.iter().zip(names).zip(maps);
-        parts
-            .map(|(part, map)| self.encode_partition((plan, began), part, map, encoding, owned))
-            .collect()
+        let mut encoded = Vec::with_capacity(plan.partitions.len());
+        for (part, map) in parts {
+            match self.encode_partition((plan, began), part, map, encoding, owned) {
+                Ok(metadata) => encoded.push(metadata),
+                // The other states are still measured, so that the next plan fits.
+                Err(NoState::MapTooLong) => {}
+                Err(NoState::Unavailable) => return None,
+            }
+        }
+        (encoded.len() == plan.partitions.len()).then_some(encoded)
     }
 
     fn encode_partition(
@@ -225,7 +230,7 @@ impl MetadataEncoder {
         map: CommitMap,
         encoding: &MapEncoding,
         owned: &OwnedPartitions,
-    ) -> Option<EncodedMetadata> {
+    ) -> Result<EncodedMetadata, NoState> {
         let has_source = !matches!(self.settings.riders, Riders::None);
         let stored = still_valid_rider(
             part,
@@ -253,7 +258,7 @@ impl MetadataEncoder {
         };
         let drops_riders = encoding.trim == Trim::MapsAndRiders;
         let ledger = encoding.ledgers.get(&part.slot);
-        let capacity = RiderCapacity::new(map, shard, ledger, &descriptor, &plan.limits);
+        let mut capacity = RiderCapacity::new(map, shard, ledger, &descriptor, &plan.limits);
         let result = match planned {
             None => Ok(Rider::None),
             Some(_) if drops_riders => Err(NO_ROOM),
@@ -264,27 +269,26 @@ impl MetadataEncoder {
                     part,
                     name,
                     timestamp,
+                    format: encoding.format,
                     capacity: &capacity,
                     began,
                 };
-                self.application_rider(planned, &request, owned)?
+                self.application_rider(planned, &request, owned)
+                    .ok_or(NoState::Unavailable)?
             }
         };
+        if let (Some(PlannedRider::State(_)), Ok(state)) = (planned, &result) {
+            fit_state(state, &mut capacity, (part, name), &plan.limits, owned)?;
+        }
         let has_map = !capacity.map().is_stripped() && !drops_riders;
         let mut encoded = combine(capacity, result, stored.as_ref(), has_map);
         encoded.is_unchanged &= part.rider_only;
-        let has_lost_state =
-            encoded.drop_reason.is_some() && matches!(planned, Some(PlannedRider::State(_)));
-        if has_lost_state && sections_of(&encoded.rider).application == Rider::None {
-            encoded.omission = Some(Omission::UnmarkedState);
-        } else if drops_riders && planned.is_some() {
-            encoded.omission = Some(Omission::MapAndRider);
-        }
+        encoded.is_trimmed = drops_riders && planned.is_some();
         if !self.has_logged_omission && StateDescriptor::of(&encoded.rider) != descriptor {
             self.has_logged_omission = true;
             tracing::info!(partition = %name, "a commit has no space for its whole state descriptor, so lost state may go unnoticed. Further cases are not logged");
         }
-        Some(encoded)
+        Ok(encoded)
     }
 
     /// Returns the application's rider for one partition, or `None` if its rider state is missing.
@@ -294,7 +298,7 @@ impl MetadataEncoder {
         request: &RiderRequest<'_>,
         owned: &OwnedPartitions,
     ) -> Option<RiderResult> {
-        let (part, capacity) = (request.part, request.capacity);
+        let part = request.part;
         Some(match (planned, &self.settings.riders) {
             (PlannedRider::Nothing | PlannedRider::Gate(_), _) => Ok(Rider::None),
             (PlannedRider::Marker(Missing::NoSupplier), _) if has_stored_rider(part, owned) => {
@@ -325,10 +329,9 @@ impl MetadataEncoder {
                 }
                 rider
             }
-            // The rider state includes records above the committed offset. Without the hole map those records are
-            // processed again and would be counted twice.
-            (PlannedRider::State(_), _) if capacity.map().is_stripped() => Err("map_stripped"),
-            (PlannedRider::State(state), _) => self.encode_state(state.clone(), request, owned)?,
+            (PlannedRider::State(state), _) => {
+                Ok(self.encode_state(state.clone(), request, owned)?)
+            }
             // The member is already stopping.
             (PlannedRider::Marker(Missing::StateLost) | PlannedRider::Ask, _) => return None,
         })
@@ -340,8 +343,8 @@ impl MetadataEncoder {
         state: StateSnapshot,
         request: &RiderRequest<'_>,
         owned: &OwnedPartitions,
-    ) -> Option<RiderResult> {
-        let max_bytes = request.capacity.max_bytes();
+    ) -> Option<Rider> {
+        let max_bytes = request.capacity.max_state_bytes(request.format);
         let is_needed = || owned.owns_all(request.plan.partitions.iter());
         let (label, reason) =
             match self
@@ -357,7 +360,8 @@ impl MetadataEncoder {
                             "the state's bytes, even if they exceed `max_bytes`",
                         );
                     }
-                    return Some(self.check_rider(Ok(bytes), request));
+                    let bytes = bytes.filter(|bytes| !bytes.is_empty());
+                    return Some(bytes.map_or(Rider::None, Rider::Present));
                 }
                 Err(CallError::Panicked(panic)) => (
                     "panicked",
@@ -373,7 +377,7 @@ impl MetadataEncoder {
         None
     }
 
-    /// Returns the rider that a callback has returned, or why it can't be committed.
+    /// Returns the rider that the supplier has returned, or why it can't be committed.
     fn check_rider(&mut self, result: CallResult, request: &RiderRequest<'_>) -> RiderResult {
         let capacity = request.capacity;
         let (max_bytes, guaranteed_bytes) = (capacity.max_bytes(), capacity.guaranteed_bytes());
@@ -504,7 +508,7 @@ fn combine(
         text,
         rider,
         drop_reason,
-        omission: None,
+        is_trimmed: false,
         density,
     }
 }

@@ -3,4 +3,5 @@
 pub(crate) mod encoder;
 pub(crate) mod runner;
 mod sections;
+mod state;
 mod stored;

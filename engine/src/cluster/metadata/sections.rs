@@ -1,11 +1,12 @@
 //! Divides one partition's offset metadata between the causal shard, the hole map, the ledger's crash marks, the
-//! application's rider, the state descriptor and the ledger's attempts, in this order of priority.
+//! application's rider, the state descriptor and the ledger's attempts, in this order of priority. A rider state comes before
+//! the marks.
 
 use keyway_causal::sections_of;
 use keyway_offsets::Limits;
 use keyway_rider::descriptor::StateDescriptor;
 use keyway_rider::ledger::Ledger;
-use keyway_rider::{CommitMap, Offer, Rider, RiderBytes, Sections, guaranteed_bytes};
+use keyway_rider::{CommitMap, MapFormat, Offer, Rider, RiderBytes, Sections, guaranteed_bytes};
 
 /// The space that a hole map, a causal shard and crash marks leave for the application's rider.
 pub(super) struct RiderCapacity<'a> {
@@ -69,6 +70,33 @@ impl<'a> RiderCapacity<'a> {
 
     pub(super) fn guaranteed_bytes(&self) -> usize {
         self.beside_others(guaranteed_bytes(self.limits))
+    }
+
+    /// Returns the `max_bytes` of a rider state. Back-pressure leaves a state the space that it takes, so one that takes all
+    /// that it is offered must still leave the map a quarter.
+    pub(super) fn max_state_bytes(&self, format: MapFormat) -> usize {
+        let cap_chars = format.limits(self.limits).cap_chars;
+        let share = format.alphabet().bytes_within(cap_chars) / 4 * 3;
+        self.max_bytes().min(self.beside_others(share))
+    }
+
+    /// Returns the length of the shortest rider that has the shard and this state.
+    pub(super) fn min_rider_bytes(&self, state: &Rider) -> usize {
+        match (state.bytes(), self.shard) {
+            (None, shard) => shard.map_or(0, <[u8]>::len),
+            (Some(bytes), None) if is_unambiguous(bytes) => bytes.len(),
+            (Some(_), shard) => {
+                let sections = Sections::new(state.clone(), shard.map(<[u8]>::to_vec));
+                sections.encode().len()
+            }
+        }
+    }
+
+    /// Omits the ledger if its marks would take the space of this state.
+    pub(super) fn prefer_to_ledger(&mut self, state: &Rider) {
+        if self.ledger.is_some() && self.offer(state.clone()).is_err() {
+            self.ledger = None;
+        }
     }
 
     fn beside_others(&self, rider_bytes: usize) -> usize {

@@ -51,8 +51,8 @@ impl Builder {
     /// - A commit waits for the encoding of its states. If that takes over 60 s, the engine stops in the same way.
     /// - If the hole map beside that rider was discarded ([`Assigned::map_discarded`]), some records that are in the state
     ///   run again.
-    /// - If a hole map is too long for a commit, the state is left out with it, and the next reader gets
-    ///   [`Rider::Dropped`](crate::Rider::Dropped).
+    /// - The hole map leaves space for the state, so it is full sooner. A state that is too large for any commit, by default
+    ///   over 3,069 bytes, stops the engine too.
     ///
     /// ```
     /// use keyway::{Assigned, Outcome, Record, RiderState};

@@ -3,7 +3,7 @@
 
 use keyway_causal::sections_of;
 use keyway_core::internal::{Assignment, MergePlace};
-use keyway_core::{CommitFinished, Epoch, PartitionSlot, Restored, Timestamp};
+use keyway_core::{CommitFinished, Epoch, PartitionSlot, Restored, RiderSource, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
 
@@ -40,6 +40,9 @@ impl Partitions {
         // An idle partition would keep another program's metadata, and report a lost state at each start.
         let has_foreign_metadata =
             state.is_some() && assigned.rider == Rider::Unreadable && assigned.map_discarded;
+        let state_bytes = state
+            .as_ref()
+            .map(|_| assigned.rider.bytes().map_or(0, <[u8]>::len));
         let start = Assignment {
             restored: &continued.restored,
             progress,
@@ -49,6 +52,9 @@ impl Partitions {
         };
         let epoch = core.assigned_with(slot, start, now);
         self.register_epoch(core, cx, (slot, epoch), found, now);
+        if let Some(bytes) = state_bytes {
+            core.state_measured(slot, bytes, now);
+        }
         if has_foreign_metadata {
             core.rewrite_rider(slot);
         }
@@ -128,9 +134,9 @@ impl Partitions {
         epoch
     }
 
-    /// Applies a commit's response to the riders that the supplier has returned for it. Call it before the core has the
-    /// response, and with it plans the next commit.
-    pub(crate) fn end_supplied_riders(
+    /// Tells the core how the supplier or the rider states have fared in a commit. Call it before the core has the response,
+    /// and with it plans the next commit.
+    pub(crate) fn end_riders(
         &self,
         core: &mut EngineCore,
         cx: &Context,
@@ -138,11 +144,18 @@ impl Partitions {
         is_transaction: bool,
         now: Timestamp,
     ) {
-        if !self.riders.has_supplier() {
-            return;
-        }
         for part in &finished.partitions {
-            core.supplier_finished(part, cx.owned.end_supplied(part, is_transaction), now);
+            match self.riders.source() {
+                RiderSource::None => return,
+                RiderSource::Supplier { .. } => {
+                    core.supplier_finished(part, cx.owned.end_supplied(part, is_transaction), now);
+                }
+                RiderSource::State => {
+                    if let Some(bytes) = cx.owned.take_state_bytes((part.slot, part.epoch)) {
+                        core.state_measured(part.slot, bytes, now);
+                    }
+                }
+            }
         }
     }
 

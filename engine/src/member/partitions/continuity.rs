@@ -67,7 +67,7 @@ fn mismatch_of(assigned: &Assigned) -> Option<String> {
     }
 }
 
-/// The budget ladder may drop a rider, and no earlier commit is left to go back to. So the member continues.
+/// No earlier commit is left to go back to, so the member continues.
 fn report_lost_state(cx: &mut Context, assigned: &Assigned, error: String) {
     let Assigned {
         partition, offset, ..

@@ -13,8 +13,6 @@ mod preparations;
 mod restores;
 mod retention;
 
-use std::collections::BTreeMap;
-
 use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Progress;
 
@@ -31,7 +29,6 @@ use super::gate::EngineCore;
 use crate::api::hooks::{Prepared, Preparing};
 use crate::api::rider::RiderSettings;
 use crate::base::replies::Replies;
-use crate::cluster::metadata::encoder::Omission;
 use crate::config::resolved::{OffsetResets, Settings};
 use crate::kafka::TopicPartition;
 use crate::status::health::NotReady;
@@ -44,7 +41,7 @@ pub(crate) struct Partitions {
     pauses: Pauses,
     preparations: Preparations,
     riders: RiderSettings,
-    omissions_warned_at: BTreeMap<Omission, Timestamp>,
+    omissions_warned_at: Option<Timestamp>,
     /// True if assignments get fencing tokens. False for a static member: its restart does not bump the group's generation,
     /// so the token would not increase.
     has_fences: bool,
@@ -60,7 +57,7 @@ impl Partitions {
             pauses: Pauses::default(),
             preparations: Preparations::new(settings.hooks.clone(), prepared),
             riders: settings.riders.clone(),
-            omissions_warned_at: BTreeMap::new(),
+            omissions_warned_at: None,
             has_fences: settings.client.client.get("group.instance.id").is_none(),
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 
 use super::Partitions;
-use crate::cluster::metadata::encoder::Omission;
+use crate::base::runbook;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::status::snapshot::{Trouble, TroubleKind};
@@ -13,10 +13,7 @@ use crate::status::snapshot::{Trouble, TroubleKind};
 const REQUEST_TOO_LARGE: &str = "a causal commit was too large for one request, and was stored without its hole maps and \
     riders: raise `max.message.bytes` of the topic __consumer_offsets, or start more members";
 
-const NO_MARKER: &str = "a commit had no space for the rider state, nor for the marker of its loss. If the partition moves \
-    before a later commit has stored the state, its next owner starts with `Rider::None`";
-
-/// The min interval between two warnings of one kind.
+/// The min interval between two warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Partitions {
@@ -27,32 +24,21 @@ impl Partitions {
         cx: &mut Context,
         now: Timestamp,
     ) {
-        for (omission, partition, offset) in cx.owned.take_omissions() {
+        for (partition, offset) in cx.owned.take_omissions() {
             // Without new progress, the next commit can be split into several requests.
-            if let (Omission::MapAndRider, Some((slot, _))) =
-                (omission, cx.slots.assignment(&partition))
-            {
+            if let Some((slot, _)) = cx.slots.assignment(&partition) {
                 core.rewrite_rider(slot);
             }
-            let trouble = match omission {
-                Omission::MapAndRider => Trouble::new(TroubleKind::CommitTooLarge, Duration::ZERO)
-                    .with_error(REQUEST_TOO_LARGE),
-                Omission::UnmarkedState => {
-                    Trouble::new(TroubleKind::RiderStateLost, Duration::ZERO)
-                        .at(&partition, offset)
-                        .with_error(NO_MARKER)
-                }
-            };
-            let warned_at = self.omissions_warned_at.get(&omission);
-            if warned_at.is_none_or(|at| now.since(*at) >= WARN_INTERVAL) {
-                self.omissions_warned_at.insert(omission, now);
-                let (runbook, error) = (
-                    trouble.kind.runbook(),
-                    trouble.error.as_deref().unwrap_or_default(),
-                );
-                tracing::warn!(topic = &*partition.topic, %partition, offset, runbook, "{error}");
+            if self
+                .omissions_warned_at
+                .is_none_or(|at| now.since(at) >= WARN_INTERVAL)
+            {
+                self.omissions_warned_at = Some(now);
+                let runbook = runbook::COMMIT_TOO_LARGE;
+                tracing::warn!(topic = &*partition.topic, %partition, offset, runbook, "{REQUEST_TOO_LARGE}");
             }
-            cx.record_incident(trouble);
+            let trouble = Trouble::new(TroubleKind::CommitTooLarge, Duration::ZERO);
+            cx.record_incident(trouble.with_error(REQUEST_TOO_LARGE));
         }
     }
 }

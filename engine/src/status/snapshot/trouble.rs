@@ -89,7 +89,7 @@ pub enum TroubleKind {
     /// Records were deleted within the last hour, before they were processed.
     RecordsDeleted,
     /// Within the last hour, a [rider state](crate::Builder::rider_state) restarted from a dropped or unreadable rider,
-    /// or from one whose hole map was discarded or whose log was truncated. Or a commit had no space even to mark it as dropped.
+    /// or from one whose hole map was discarded or whose log was truncated.
     RiderStateLost,
     /// Within the last hour, a fold continued from an offset that another tool may have moved without its state.
     FoldOffsetReset,

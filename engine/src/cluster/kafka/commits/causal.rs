@@ -4,7 +4,8 @@
 //! If the coordinator rejects that request as too large, it gets smaller step by step:
 //! 1. Partitions whose offsets and shards are unchanged follow in requests of their own. An assignment rewrites them all.
 //! 2. The others lose their topic lists, then the rest of what their descriptors say of causal delivery.
-//! 3. They lose their hole maps and the application's riders, which causal delivery does not need.
+//! 3. They lose their hole maps and a supplier's riders, which causal delivery does not need. With a rider state they
+//!    can't, and the commit fails.
 
 use keyway_causal::sections_of;
 use keyway_core::{CommitAnswer, CommitPlan, PartitionPlan};
@@ -13,7 +14,7 @@ use keyway_rider::MapFormat;
 
 use super::plain::{Committer, IndexedOutcomes, RequestOffsets, classify_response, count_errors};
 use crate::cluster::jobs::commits::CommitJob;
-use crate::cluster::metadata::encoder::{EncodedMetadata, MapEncoding, Omission, Trim};
+use crate::cluster::metadata::encoder::{EncodedMetadata, MapEncoding, Trim};
 use crate::kafka;
 use crate::kafka::ClientError;
 
@@ -38,6 +39,9 @@ impl Committer {
             Trim::GatedTopics,
             Trim::MapsAndRiders,
         ] {
+            if trim == Trim::MapsAndRiders && self.commit_builder.encoder.has_rider_state() {
+                break;
+            }
             if trim != Trim::Nothing {
                 self.trim(job, encoded, &atomic, trim);
             }
@@ -160,7 +164,7 @@ impl Committer {
                 !part.map.is_caught_up() || job.encoding.with_key_offsets.contains_key(&part.slot);
             if trim == Trim::MapsAndRiders && has_map {
                 trimmed.text.stripped = true;
-                trimmed.omission = Some(Omission::MapAndRider);
+                trimmed.is_trimmed = true;
             }
             encoded[at] = trimmed;
         }
