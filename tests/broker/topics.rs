@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use keyway::{NotReady, Record, Route, StartAt, Status};
 use keyway_tests::cluster;
 use keyway_tests::event_log::Kind;
+use keyway_tests::proxy::{METADATA, OFFSET_FETCH, Proxy, SYNC_GROUP};
 use keyway_tests::world::{CLEAN, Protocol, WAIT_TIMEOUT, World};
 use keyway_tests::{count, wait};
 
@@ -335,6 +336,36 @@ fn assert_recreated_topic_is_read(
         vec![Some(new_id); records],
         "{protocol:?}"
     );
+}
+
+/// Without its topic id, a record would have another origin than when it runs again.
+#[test]
+#[ignore = "brokers"]
+fn partition_waits_for_its_topic_id() {
+    let world = World::new(1);
+    world.fill(1, 1);
+    let proxy = Proxy::start(world.cluster);
+    proxy.allow_overtaking();
+    proxy.hold(Some(SYNC_GROUP));
+    let (calls, origins) = std::sync::mpsc::channel();
+    let member = world
+        .member("m")
+        .protocol(Protocol::Range)
+        .property("bootstrap.servers", &proxy.address())
+        .with(|it| it.handler(move |record: &Record| _ = calls.send(record.origin())))
+        .start();
+    wait::until("the join", WAIT_TIMEOUT, || proxy.has_held().then_some(()));
+    let restores = || proxy.responses(OFFSET_FETCH).iter().sum::<usize>();
+    let before = restores();
+    proxy.hold(Some(METADATA));
+    wait::until("four attempts to restore", 2 * WAIT_TIMEOUT, || {
+        let has_started = member.status().completed > 0;
+        (count::at_least(restores(), before + 4) || has_started).then_some(())
+    });
+    proxy.hold(None);
+    let origin = origins.recv_timeout(WAIT_TIMEOUT).expect("a record");
+    assert_eq!(origin.topic_id, Some(world.cluster.topic_id(&world.topic)));
+    member.end();
 }
 
 /// Fetching must resume at the lowest incomplete offset, and not where the consumer last fetched. Otherwise none of the

@@ -180,7 +180,7 @@ impl Record {
     /// have the old id until the member notices, in about 10 s. They then run again, with the new id.
     ///
     /// `None` if the brokers have no topic ids (before Kafka 2.8), and for a record that was read outside an
-    /// engine. If requests for it fail for 5 s, a partition starts without it, and its records get it once one succeeds.
+    /// engine.
     pub fn topic_id(&self) -> Option<TopicId> {
         self.shared.topic_ids().get(self.topic(), self.epoch)
     }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A failed request is retried for as long as the assignment lasts. A timeout is never treated as "nothing committed".
-//! Only the topic id is optional, unless the hole map is bound to it.
+//! That includes the topic id: without it, a record that runs again would have another origin.
 //! The bad metadata policy applies only to metadata that can't be decoded, or a hole map that does not fit the log.
 //!
 //! Under an eager protocol librdkafka takes an assignment as a whole, so one missing leader would block every
@@ -214,14 +214,6 @@ impl Restorer {
             let entry = offsets.remove(&name);
             job.missing_topic_partitions +=
                 usize::from(matches!(&entry, Some(Err(error)) if is_missing(error)));
-            let entry = entry.map(|entry| {
-                entry.and_then(|offsets| match &offsets.topic_id_error {
-                    Some(error) if job.waits_for_topic_id(slot, Instant::now()) => {
-                        Err(error.clone())
-                    }
-                    _ => Ok(offsets),
-                })
-            });
             let result = match entry {
                 Some(Ok(offsets)) => {
                     let result = self.resolve(&name, &offsets, pre_join, is_grace_over);
@@ -280,14 +272,6 @@ impl Restorer {
         };
         if found.forbidden_reset.is_some() {
             return Some(Ok(found));
-        }
-        if let Some(error) = &offsets.topic_id_error {
-            tracing::warn!(
-                %partition,
-                %error,
-                runbook = runbook::RESTORING,
-                "could not fetch the topic id: the partition's records have none until a later request succeeds"
-            );
         }
         if let Some(from) = resolution.truncated_at {
             tracing::warn!(

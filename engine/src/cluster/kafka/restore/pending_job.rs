@@ -1,12 +1,10 @@
 //! A restore job, until all its partitions are resolved.
 
-use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use keyway_core::PartitionSlot;
 
 use super::BACKOFF;
-use super::topic_ids::TOPIC_ID_WAIT;
 use crate::api::errors::stop::StopReason;
 use crate::cluster::jobs::restore::{Assigned, ResolvedStart};
 use crate::kafka::{ClientError, TopicPartition};
@@ -34,8 +32,6 @@ pub(super) struct PendingJob {
     pub(super) failure: Option<ClientError>,
     /// True once a second broker has been asked for the leaders, because a log ended below its commit.
     pub(super) is_cross_checked: bool,
-    /// When each partition first lacked nothing but its topic id.
-    topic_id_missing_since: HashMap<PartitionSlot, Instant>,
 }
 
 impl PendingJob {
@@ -52,14 +48,7 @@ impl PendingJob {
             resolved: Vec::new(),
             failure: None,
             is_cross_checked: false,
-            topic_id_missing_since: HashMap::new(),
         }
-    }
-
-    /// Returns true if a partition that lacks only its topic id is to be retried. The wait begins with the first call, so
-    /// that an outage before it does not use it up.
-    pub(super) fn waits_for_topic_id(&mut self, slot: PartitionSlot, now: Instant) -> bool {
-        now < *self.topic_id_missing_since.entry(slot).or_insert(now) + TOPIC_ID_WAIT
     }
 
     /// Takes the results once all partitions are resolved. Does not wait for partitions that take too long or whose
@@ -77,26 +66,10 @@ impl PendingJob {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
     use std::sync::Arc;
 
     use super::*;
-
-    #[test]
-    fn topic_id_wait_is_bounded() {
-        let mut job = PendingJob::new(Assigned {
-            id: 1,
-            partitions: Vec::new(),
-            truncations: HashMap::new(),
-            cancelled: Arc::default(),
-        });
-        let after_outage = job.started_at + 10 * TOPIC_ID_WAIT;
-        let mut waits =
-            |slot, time| job.waits_for_topic_id(PartitionSlot(slot), after_outage + time);
-        assert!(waits(0, Duration::ZERO));
-        assert!(waits(0, TOPIC_ID_WAIT / 2));
-        assert!(!waits(0, TOPIC_ID_WAIT));
-        assert!(waits(1, TOPIC_ID_WAIT));
-    }
 
     /// Regression test: partitions of missing topics must not make the others wait for `MAX_BATCH_WAIT`.
     #[test]

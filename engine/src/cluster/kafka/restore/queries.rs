@@ -10,7 +10,7 @@ use keyway_rider::bound_of;
 
 use super::pre_join::{PreJoinSnapshot, new_log_cutoff_millis};
 use super::start_offset::PartitionOffsets;
-use super::topic_ids::{IdsByTopic, TOPIC_ID_WAIT, fetch_topic_ids};
+use super::topic_ids::{IdsByTopic, TOPIC_ID_TIMEOUT, fetch_topic_ids};
 use super::{REQUEST_TIMEOUT, Restorer};
 use crate::config::resolved::StartAt;
 use crate::kafka::{ClientError, Committed, GroupClient, TopicId, TopicPartition};
@@ -33,7 +33,7 @@ impl Restorer {
             if let Some(topic) = topics.first() {
                 group.prefer_connected_broker(topic);
             }
-            fetch_topic_ids(group, &topics, TOPIC_ID_WAIT)
+            fetch_topic_ids(group, &topics, TOPIC_ID_TIMEOUT)
         };
         // The ids are fetched concurrently, since each request in turn could wait behind a fetch of another partition.
         let mut offsets = thread::scope(|scope| {
@@ -134,15 +134,10 @@ pub(super) fn fetch_commits(
     let mut offsets = HashMap::new();
     for (name, committed) in committed {
         let id = ids.get(&name.topic).cloned().unwrap_or(Ok(None));
-        let committed = committed.and_then(|committed| match &id {
-            Err(error) if is_bound_to_topic_id(&committed) => Err(error.clone()),
-            _ => Ok(committed),
-        });
-        let entry = match (committed, extents.get(&name).cloned()) {
-            (Ok(committed), Some(Ok((range, leader_epoch)))) => Ok(PartitionOffsets {
+        let entry = match (committed, extents.get(&name).cloned(), id) {
+            (Ok(committed), Some(Ok((range, leader_epoch))), Ok(id)) => Ok(PartitionOffsets {
                 name: name.clone(),
-                topic_id: id.as_ref().ok().and_then(|id| id.map(TopicId::bytes)),
-                topic_id_error: id.err(),
+                topic_id: id.map(TopicId::bytes),
                 committed,
                 range,
                 leader_epoch,
@@ -150,8 +145,8 @@ pub(super) fn fetch_commits(
                 is_new: pre_join.is_new(&name),
                 offset_at_timestamp: None,
             }),
-            (Err(error), _) | (_, Some(Err(error))) => Err(error),
-            (_, None) => continue,
+            (Err(error), ..) | (_, Some(Err(error)), _) | (_, Some(_), Err(error)) => Err(error),
+            (_, None, _) => continue,
         };
         offsets.insert(name, entry);
     }

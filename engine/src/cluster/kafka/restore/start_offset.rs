@@ -12,15 +12,13 @@ use super::RestorePolicy;
 use crate::api::errors::stop::StopReason;
 use crate::base::runbook;
 use crate::config::resolved::{MapsWithoutEpoch, StartAt};
-use crate::kafka::{ClientError, Committed, LogRange, TopicPartition};
+use crate::kafka::{Committed, LogRange, TopicPartition};
 
 /// What the brokers report about a partition.
 #[derive(Clone, Debug)]
 pub(super) struct PartitionOffsets {
     pub(super) name: TopicPartition,
     pub(super) topic_id: Option<[u8; 16]>,
-    /// Why the topic id could not be fetched. The committed hole map is not bound to it.
-    pub(super) topic_id_error: Option<ClientError>,
     pub(super) committed: Committed,
     pub(super) range: LogRange,
     /// The log's latest leader epoch, if the broker reports one.
@@ -334,7 +332,6 @@ mod tests {
         PartitionOffsets {
             name: TopicPartition::new("t", 3),
             topic_id: None,
-            topic_id_error: None,
             committed: Committed {
                 offset,
                 leader_epoch: Some(3),

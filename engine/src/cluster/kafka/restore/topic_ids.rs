@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use crate::kafka::{ClientError, GroupClient, TopicId};
 
-/// The timeout of a request for topic ids, and for how long a partition that lacks only its id is retried. A broker may
-/// not know a new topic yet. Brokers without topic ids respond at once.
-pub(super) const TOPIC_ID_WAIT: Duration = Duration::from_secs(5);
+/// The timeout of a request for topic ids. Brokers without them respond at once.
+pub(super) const TOPIC_ID_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The id of each topic, or the error of fetching it. Brokers before 2.8 have none.
 pub(super) type IdsByTopic = HashMap<Arc<str>, Result<Option<TopicId>, ClientError>>;
