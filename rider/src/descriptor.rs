@@ -264,7 +264,7 @@ pub fn metadata_after_reset(
     )
 }
 
-struct Reader<'a>(&'a [u8]);
+pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl Reader<'_> {
     fn gated(&mut self, topics: fn(&mut Self) -> Option<TopicList>) -> Option<GatedTopics> {
@@ -303,17 +303,17 @@ impl Reader<'_> {
         })
     }
 
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (bytes, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(*bytes)
     }
 
-    fn u32(&mut self) -> Option<u32> {
+    pub(crate) fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_be_bytes)
     }
 
-    fn varint<T: TryFrom<u64>>(&mut self) -> Option<T> {
+    pub(crate) fn varint<T: TryFrom<u64>>(&mut self) -> Option<T> {
         let (number, rest) = varint::read::<63>(self.0).ok()?;
         self.0 = rest;
         number.try_into().ok()

@@ -9,6 +9,8 @@ mod envelope;
 pub mod ledger;
 mod map_format;
 mod metadata;
+#[doc(hidden)]
+pub mod pruned;
 mod rider;
 mod scrub;
 mod sections;

@@ -3,7 +3,7 @@
 //! ```text
 //!     rider   = 4B 57 53 01 | section* | u32 CRC-32C of all before, big-endian
 //!     section = u8 kind | varint length | bytes
-//!     kinds ascend: 1 the application's, 2 the causal shard, 3 the failure ledger, 4 the state descriptor
+//!     kinds ascend: 1 the application's, 2 the causal shard, 3 the failure ledger, 4 the state descriptor, 5 the pruned ranges
 //! ```
 //!
 //! Any bytes may be a *plain* rider, so a rider has sections only if magic, structure and checksum all match.
@@ -18,6 +18,7 @@ const APPLICATION: u8 = 1;
 const SHARD: u8 = 2;
 const LEDGER: u8 = 3;
 const DESCRIPTOR: u8 = 4;
+const PRUNED_RANGES: u8 = 5;
 
 /// The contents of a rider, by owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +32,8 @@ pub struct Sections {
     pub ledger: Option<Vec<u8>>,
     /// The encoded state descriptor.
     pub descriptor: Option<Vec<u8>>,
+    /// The encoded ranges that the database of `keyway-receipts` has pruned.
+    pub pruned_ranges: Option<Vec<u8>>,
 }
 
 impl Sections {
@@ -41,6 +44,7 @@ impl Sections {
             shard,
             ledger: None,
             descriptor: None,
+            pruned_ranges: None,
         }
     }
 
@@ -64,6 +68,7 @@ impl Sections {
                 (SHARD, _) => sections.shard = Some(bytes.to_vec()),
                 (LEDGER, _) => sections.ledger = Some(bytes.to_vec()),
                 (DESCRIPTOR, _) => sections.descriptor = Some(bytes.to_vec()),
+                (PRUNED_RANGES, _) => sections.pruned_ranges = Some(bytes.to_vec()),
                 _ => {}
             }
             (rest, previous_kind) = (after, kind);
@@ -84,6 +89,7 @@ impl Sections {
             (SHARD, shard),
             (LEDGER, ledger),
             (DESCRIPTOR, self.descriptor.as_deref()),
+            (PRUNED_RANGES, self.pruned_ranges.as_deref()),
         ] {
             if let Some(bytes) = bytes {
                 rider.push(kind);

@@ -10,6 +10,7 @@ mod fallback;
 mod key_offsets;
 mod ledger;
 mod map_format;
+mod pruned;
 mod reading;
 mod scrub;
 mod sections;

@@ -24,7 +24,7 @@ fn format_is_as_documented() {
 
 #[test]
 fn unknown_kinds_are_skipped() {
-    let rider = with_checksum(b"\x01\x02hi\x02\x01\xca\x05\x01x\xff\x00");
+    let rider = with_checksum(b"\x01\x02hi\x02\x01\xca\x06\x01x\xff\x00");
     assert_eq!(Sections::decode(&rider), Some(both()));
 }
 

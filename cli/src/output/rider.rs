@@ -26,6 +26,8 @@ pub(crate) struct SectionsJson {
     failure_ledger: Option<LedgerJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     state_descriptor: Option<DescriptorJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pruned_ranges: Option<RiderJson>,
 }
 
 impl From<&Rider> for RiderJson {
@@ -63,6 +65,9 @@ impl SectionsJson {
             causal_shard: RiderJson::plain(&sections.shard.map_or(Rider::None, Rider::Present)),
             failure_ledger: sections.ledger.as_deref().map(LedgerJson::decode),
             state_descriptor: sections.descriptor.as_deref().map(DescriptorJson::decode),
+            pruned_ranges: sections
+                .pruned_ranges
+                .map(|bytes| RiderJson::plain(&Rider::Present(bytes))),
         })
     }
 
@@ -72,6 +77,15 @@ impl SectionsJson {
             format!("sections: the application's is {application}; the causal shard is {shard}");
         let ledger = self.failure_ledger.as_ref().map(LedgerJson::to_text);
         let descriptor = self.state_descriptor.as_ref().map(DescriptorJson::to_text);
-        Vec::from_iter([Some(sections), ledger, descriptor].into_iter().flatten()).join("; ")
+        let pruned = self
+            .pruned_ranges
+            .as_ref()
+            .map(|it| format!("the receipts' pruned ranges have {} bytes", it.bytes));
+        Vec::from_iter(
+            [Some(sections), ledger, descriptor, pruned]
+                .into_iter()
+                .flatten(),
+        )
+        .join("; ")
     }
 }

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use crate::api::hooks::SeekEpochs;
 use crate::api::lineage::LineageWriter;
 use crate::api::output::OutputTopics;
+use crate::api::pruned_ranges::PrunedRanges;
 use crate::api::seen_cancellations::SeenCancellations;
 use crate::api::topic_ids::TopicIdHistory;
 use crate::api::trace::Tracer;
@@ -127,6 +128,7 @@ pub(crate) struct Shared {
     /// Boxed, since each lookup writes to its lock.
     topic_ids: Box<TopicIdHistory>,
     seek_epochs: Box<SeekEpochs>,
+    pruned_ranges: Arc<PrunedRanges>,
     clock: Clock,
     /// True if error texts are truncated to the length that dead letters store, instead of the shorter length that the
     /// status shows.
@@ -158,6 +160,7 @@ impl Shared {
             group: Box::default(),
             topic_ids: Box::default(),
             seek_epochs: Box::default(),
+            pruned_ranges: Arc::default(),
             clock,
             keeps_long_errors: false,
             logs_keys: false,
@@ -304,6 +307,10 @@ impl Shared {
 
     pub(crate) fn seek_epochs(&self) -> &SeekEpochs {
         &self.seek_epochs
+    }
+
+    pub(crate) fn pruned_ranges(&self) -> &Arc<PrunedRanges> {
+        &self.pruned_ranges
     }
 
     pub(crate) fn topic_ids(&self) -> &TopicIdHistory {

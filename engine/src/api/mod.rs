@@ -15,6 +15,7 @@ pub(crate) mod observer;
 pub(crate) mod origin;
 pub(crate) mod outcome;
 pub(crate) mod output;
+pub(crate) mod pruned_ranges;
 pub(crate) mod record;
 pub(crate) mod resource_pool;
 pub(crate) mod rider;

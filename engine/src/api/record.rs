@@ -25,6 +25,7 @@ pub(crate) use self::message::{FailureSummary, Message, SharedRecord, shown_key}
 use crate::api::context::{Fence, RecordId, Shared};
 use crate::api::origin::{ORIGIN_HEADER, RecordOrigin};
 use crate::api::output::Output;
+use crate::api::pruned_ranges::PrunedRanges;
 use crate::api::trace::{TraceContext, Traced};
 use crate::base::clock::Clock;
 use crate::base::log_limit::LineKind;
@@ -102,6 +103,10 @@ impl Record {
     /// The group that reads this record.
     pub(crate) fn group(&self) -> &str {
         self.shared.group()
+    }
+
+    pub(crate) fn pruned_ranges(&self) -> &PrunedRanges {
+        self.shared.pruned_ranges()
     }
 
     /// The assignment under which this attempt began.

@@ -3,13 +3,19 @@
 use std::ops::Range;
 use std::time::Duration;
 
+pub use keyway_rider::descriptor::fingerprint;
+pub use keyway_rider::pruned::PrunedRange;
+
 pub use crate::api::failure::CONFLICT_DELAY;
 use crate::api::failure::Failure;
 pub use crate::api::origin::Replay;
 use crate::api::origin::{REPLAY_HEADER, is_replay_header};
 use crate::api::output::Output;
+pub use crate::api::pruned_ranges::{Generation, PrunedRanges};
 use crate::api::record::Record;
 use crate::engine::Engine;
+use crate::kafka::TopicPartition;
+use crate::member::Inbound;
 use crate::status::snapshot::{PartitionStatus, Status, TroubleKind};
 
 /// The runbook's anchor for a restored database.
@@ -38,6 +44,21 @@ pub fn committed_range(status: &PartitionStatus) -> Range<i64> {
 /// Returns the log start offset as of the last fetch.
 pub fn log_start(status: &PartitionStatus) -> Option<i64> {
     status.log_start
+}
+
+/// Returns the pruned ranges of the member that reads a record.
+pub fn ranges_of_record(record: &Record) -> &PrunedRanges {
+    record.pruned_ranges()
+}
+
+/// Returns a member's pruned ranges.
+pub fn ranges_of_member(engine: &Engine) -> &PrunedRanges {
+    &engine.pruned_ranges
+}
+
+/// Makes the next commit store the pruned ranges with these partitions, even if they are idle.
+pub fn commit_ranges(engine: &Engine, partitions: Vec<TopicPartition>) {
+    engine.inbox.send(Inbound::RewriteRiders(partitions));
 }
 
 /// Shows a trouble in the status, or ends it with `None`. `source` tells databases apart.

@@ -28,6 +28,7 @@ use crate::api::errors::stop::{CommitError, ExitResult, Report, StopReason};
 use crate::api::handler::Handler;
 use crate::api::hooks::{Receipt, Sender};
 use crate::api::output::Output;
+use crate::api::pruned_ranges::PrunedRanges;
 use crate::base::clock::Clock;
 use crate::base::metrics::{LabelClaim, Registry, inherited};
 use crate::base::panics::caught;
@@ -70,6 +71,7 @@ pub struct Engine {
     clock: Clock,
     limits: Limits,
     shared_status: Arc<SharedStatus>,
+    pruned_ranges: Arc<PrunedRanges>,
     end: Arc<ExitResult>,
     clients: Arc<ClientScope>,
     /// The user's runtime, if async handlers run on it.
@@ -135,6 +137,7 @@ impl Engine {
             move |change| sender.send(Inbound::Limit(change))
         });
         let clock = shared.clock().clone();
+        let pruned_ranges = Arc::clone(shared.pruned_ranges());
         let parts = MemberParts {
             cluster,
             shared,
@@ -153,6 +156,7 @@ impl Engine {
             clock,
             limits,
             shared_status: Arc::clone(member.shared_status()),
+            pruned_ranges,
             end: Arc::default(),
             clients: ClientScope::current(),
             runtime: handler_runtime,

@@ -240,11 +240,13 @@ impl<C: Cluster> Member<C> {
             (part.slot, StateDescriptor { gated, fold })
         });
         let descriptors = descriptors.filter(|(_, it)| *it != StateDescriptor::default());
+        let slots = plan.commit.partitions.iter().map(|part| part.slot);
         let encoding = MapEncoding {
             with_key_offsets: plan.with_key_offsets,
             beside_shards: plan.beside_gate,
             ledgers: plan.ledgers,
             descriptors: descriptors.collect(),
+            pruned_ranges: self.cx.shared.pruned_ranges().sections(slots),
             timestamps: self.records.timestamps_at(&plan.commit),
             ..plan.format.into()
         };

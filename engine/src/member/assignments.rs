@@ -8,6 +8,7 @@
 //! | the pending `prepare` hook | `partitions/` |
 //! | what its commits say of its fold | `stages/` |
 //! | whether its commits list the group's topics | `causal/` |
+//! | the pruned ranges of receipts in its commit | `Shared`, until the slot's next assignment |
 //! | the topic id | `topics/`, and `Shared` for its records |
 //!
 //! Only `begin_assignment` and `end_assignments` create and remove this state. The exception is the partition's lease: a
@@ -95,6 +96,8 @@ impl<C: Cluster> Member<C> {
     ) -> Result<(), StopReason> {
         let (core, cluster, cx) = (&mut self.core, &self.cluster, &mut self.cx);
         let partition = &cx.slots.partition(slot).clone();
+        let pruned = sections_of(&continued.restored.rider).pruned_ranges;
+        cx.shared.pruned_ranges().inherit(slot, pruned.as_deref());
         let start = (&mut continued, self.stages.merge_place(partition));
         let epoch = self
             .partitions
@@ -113,6 +116,18 @@ impl<C: Cluster> Member<C> {
         let (preparations, assigned) = (self.partitions.preparations(), &continued.assigned);
         let failed = preparations.start(core, cluster, (slot, epoch), assigned, (found, fold), now);
         failed.map_or(Ok(()), |failed| self.end_preparation(failed, now))
+    }
+
+    /// Commits these partitions even if they stay idle, unless their final commit may be planned already.
+    pub(super) fn rewrite_riders(&mut self, partitions: &[TopicPartition]) {
+        let assignments = partitions
+            .iter()
+            .filter_map(|it| self.cx.slots.assignment(it));
+        for (slot, epoch) in assignments {
+            if !self.shutdown.is_in_progress() && !self.cx.shared.is_assignment_over(slot, epoch) {
+                self.core.rewrite_rider(slot);
+            }
+        }
     }
 
     /// Starts a partition that the application has prepared, at its store's offset if it has chosen one.

@@ -13,6 +13,7 @@ use crate::api::stream::StreamAck;
 use crate::base::replies::Replies;
 use crate::cluster::Response;
 use crate::config::limits::Change;
+use crate::kafka::TopicPartition;
 use crate::status::intervention::{BulkAction, Request};
 use crate::workers::Wake;
 
@@ -36,6 +37,8 @@ pub(crate) enum Inbound {
     Send(SendRequest),
     /// The application acknowledges a record of an ordered stream.
     Ack(StreamAck),
+    /// A pruner of receipts has a newer range for these partitions' commits.
+    RewriteRiders(Vec<TopicPartition>),
     /// The user pauses partitions.
     Pause(PauseTarget),
     /// The user resumes partitions.

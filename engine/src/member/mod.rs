@@ -162,6 +162,7 @@ impl<C: Cluster> Member<C> {
                     self.writes
                         .on_stream_ack(&mut self.core, &self.cx, ack, now);
                 }
+                Inbound::RewriteRiders(partitions) => self.rewrite_riders(&partitions),
                 Inbound::Pause(target) => self.set_paused(&target, true, now),
                 Inbound::Resume(target) => self.set_paused(&target, false, now),
                 Inbound::Intervene(request) => {

@@ -43,6 +43,8 @@ pub(crate) struct MapEncoding {
     pub(crate) ledgers: BTreeMap<PartitionSlot, Ledger>,
     /// The state descriptors that are not empty.
     pub(crate) descriptors: BTreeMap<PartitionSlot, StateDescriptor>,
+    /// The encoded pruned ranges of receipts, which only the compact format stores.
+    pub(crate) pruned_ranges: BTreeMap<PartitionSlot, Vec<u8>>,
     /// The timestamps at the committed offsets that are known, for a rider supplier.
     pub(crate) timestamps: BTreeMap<PartitionSlot, i64>,
     pub(crate) trim: Trim,
@@ -68,6 +70,7 @@ impl From<MapFormat> for MapEncoding {
             beside_shards: BTreeMap::new(),
             ledgers: BTreeMap::new(),
             descriptors: BTreeMap::new(),
+            pruned_ranges: BTreeMap::new(),
             timestamps: BTreeMap::new(),
             trim: Trim::Nothing,
         }
@@ -282,6 +285,13 @@ impl MetadataEncoder {
         }
         let has_map = !capacity.map().is_stripped() && !drops_riders;
         let mut encoded = combine(capacity, result, stored.as_ref(), has_map);
+        if let (Some(section), MapFormat::Compact, Trim::Nothing) = (
+            encoding.pruned_ranges.get(&part.slot),
+            encoding.format,
+            encoding.trim,
+        ) {
+            encoded.add_pruned_ranges(section, stored.as_ref(), &plan.limits);
+        }
         encoded.is_unchanged &= part.rider_only;
         encoded.is_trimmed = drops_riders && planned.is_some();
         if !self.has_logged_omission && StateDescriptor::of(&encoded.rider) != descriptor {
