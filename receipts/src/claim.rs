@@ -1,6 +1,7 @@
 //! Claims records, and stores their outputs, within the handler's transaction.
 //!
 //! ```text
+//!   the database may have lost writes? ------------------ yes --> wait
 //!   has a receipt, or lies in a pruned range? ----------- yes --> its stored outputs, if any
 //!   another group's replay? ----------------------------- yes --> skip
 //!   an own replay, whose handler had returned outputs? -- yes --> skip
@@ -16,6 +17,7 @@ use keyway::{Failure, Outcome, Output, Record, RecordOrigin};
 
 use crate::executor::{Executor, call, unexpected_result};
 use crate::owner::Owner;
+use crate::restore::RESTORED;
 use crate::{Receipts, outputs};
 
 const NO_TOPIC_ID: &str = "receipts need the topic's id, and the brokers reported none: \
@@ -40,7 +42,8 @@ impl Receipts {
     /// `idle_in_transaction_session_timeout` or `statement_timeout`, the transaction gets one of 10 s or 5 s.
     ///
     /// # Errors
-    /// The executor's. [`Failure::stop`] if the name belongs to another group, or the record has no topic id.
+    /// The executor's. [`Failure::unavailable`] from a failover or a restore until you confirm it, and while the schema is out of
+    /// date. [`Failure::stop`] if the name belongs to another group, two pruners run, or the record has no topic id.
     pub async fn claim(&self, tx: &mut impl Executor, record: &Record) -> Result<Claim, Failure> {
         let mut claims = self.claim_batch(tx, slice::from_ref(record)).await?;
         claims.pop().ok_or_else(unexpected_result)
@@ -58,10 +61,11 @@ impl Receipts {
         let Some(first) = records.first() else {
             return Ok(Vec::new());
         };
+        self.reject_second_pruner()?;
         let positions = self.positions(records)?;
         let owner = self.check_owner(tx, group_of_record(first)).await?;
-        self.reject_if_restored(tx, &owner).await?;
-        let mut claims = insert_receipts(tx, &owner, positions).await?;
+        let check = self.restore_check(first);
+        let mut claims = self.insert_receipts(tx, &owner, check, positions).await?;
         for (record, claim) in records.iter().zip(&mut claims) {
             let (Claim::New, Some(replay)) = (&claim, replay_of(record)) else {
                 continue;
@@ -97,10 +101,43 @@ impl Receipts {
             return Ok(true);
         };
         let log = format!("{}.replayed", self.log(topic, first.id.partition));
-        Ok(
-            insert_receipts(tx, owner, vec![log, first.id.offset.to_string()]).await?
-                == [Claim::New],
-        )
+        let position = vec![log, first.id.offset.to_string()];
+        Ok(self.insert_receipts(tx, owner, None, position).await? == [Claim::New])
+    }
+
+    /// Inserts the receipts with one statement, which first makes the `check` for a restore.
+    async fn insert_receipts(
+        &self,
+        tx: &mut impl Executor,
+        owner: &Owner,
+        check: Option<Vec<String>>,
+        positions: Vec<String>,
+    ) -> Result<Vec<Claim>, Failure> {
+        let count = positions.len() / 2;
+        let operation = if owner.locks_floors {
+            "claim"
+        } else {
+            "claim_optimistically"
+        };
+        let results = match check {
+            Some(mut arguments) => {
+                arguments.push(operation.to_owned());
+                arguments.extend(positions);
+                call(tx, "unless_restored", arguments).await?
+            }
+            None => call(tx, operation, positions).await?,
+        };
+        if results == [RESTORED] {
+            return Err(self.waiting_for_confirmation());
+        }
+        if results.len() != count {
+            return Err(unexpected_result());
+        }
+        let claims = results.iter().map(|result| match result.as_str() {
+            "new" => Ok(Claim::New),
+            stored => Ok(Claim::Repeat(outcome_of(outputs::decode(stored)?))),
+        });
+        claims.collect()
     }
 
     /// Stores the outputs of a [new](Claim::New) record. Returns the outcome for the handler to return after its commit.
@@ -164,28 +201,6 @@ impl Receipts {
         logs.append(&mut offsets);
         Ok(logs)
     }
-}
-
-async fn insert_receipts(
-    tx: &mut impl Executor,
-    owner: &Owner,
-    positions: Vec<String>,
-) -> Result<Vec<Claim>, Failure> {
-    let count = positions.len() / 2;
-    let operation = if owner.locks_floors {
-        "claim"
-    } else {
-        "claim_optimistically"
-    };
-    let results = call(tx, operation, positions).await?;
-    if results.len() != count {
-        return Err(unexpected_result());
-    }
-    let claims = results.iter().map(|result| match result.as_str() {
-        "new" => Ok(Claim::New),
-        stored => Ok(Claim::Repeat(outcome_of(outputs::decode(stored)?))),
-    });
-    claims.collect()
 }
 
 fn outcome_of(outputs: Vec<Output>) -> Outcome {

@@ -11,6 +11,12 @@ const STATEMENT: &str = "SELECT keyway_receipts($1)";
 /// The SQLSTATE of a write to a read-only server.
 pub(crate) const READ_ONLY: &str = "25006";
 
+pub(crate) const OLD_SCHEMA: &str =
+    "the receipts' schema is out of date: run keyway_receipts::SCHEMA as its owner";
+
+/// Marks the error of a `CASE` without a match. From our function, it means that an older schema lacks the operation.
+const CASE_NOT_FOUND: &str = "SQLSTATE 20000";
+
 const POOLER_HINT: &str = "a pooler in transaction mode must support prepared statements: use PgBouncer 1.21 or later with \
                            max_prepared_statements above 0, or session mode";
 
@@ -39,9 +45,11 @@ pub(crate) async fn call(
 ) -> Result<Vec<String>, Failure> {
     arguments.insert(0, operation.to_owned());
     let result = executor.query(STATEMENT, &arguments).await;
-    // This statement conflicts with the pruner, so a smaller batch would not help.
     result.map_err(|failure| match failure.clone().into() {
+        // This statement conflicts with the pruner, so a smaller batch would not help.
         Outcome::Postpone(delay) => postpone(delay, false, failure),
+        // A backup from before the upgrade was restored.
+        _ if failure.reason().as_str().contains(CASE_NOT_FOUND) => Failure::unavailable(OLD_SCHEMA),
         _ => failure,
     })
 }
@@ -72,6 +80,7 @@ pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
         (_, "42883") if mentions("keyway_receipts(") => Failure::unavailable(hint(
             "run keyway_receipts::SCHEMA, and check the search_path",
         )),
+        (_, "20000") => hint(CASE_NOT_FOUND).into(),
         (_, "40001") => postpone(CONFLICT_DELAY, true, failure),
         (_, READ_ONLY) => Failure::unavailable(failure),
         (Some("22" | "23"), _) => Failure::give_up(format!("rejected with SQLSTATE {sqlstate}")),

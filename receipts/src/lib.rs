@@ -13,7 +13,7 @@ mod restore;
 #[cfg(feature = "with-sqlx-0_9")]
 pub mod sqlx_0_9;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
 use keyway::TopicId;
@@ -25,10 +25,10 @@ pub use self::executor::{Executor, classify};
 /// the `search_path`, and otherwise the path's first.
 ///
 /// Several members may run it at once, and beside members of an earlier release. If the schema is current or newer, it changes
-/// nothing and needs no privileges. A role that may not upgrade the schema of 0.1.6 or 0.1.7 gets a warning, and keeps using that.
+/// nothing and needs no privileges. A role that may not upgrade an older schema gets a warning, and its records wait for the upgrade.
 pub const SCHEMA: &str = include_str!("schema.sql");
 
-/// The receipts of one consumer group in one database. Clones share their state.
+/// The receipts of one engine in one database. Clones share their state, and have one pruner.
 #[derive(Clone, Debug)]
 pub struct Receipts(Arc<Shared>);
 
@@ -38,9 +38,10 @@ struct Shared {
     /// The owner that the pruner has last read, which saves each claim a query.
     owner: RwLock<Option<Arc<owner::Owner>>>,
     skipped_replays: AtomicU64,
-    /// The range that the pruner has written last.
-    latest_range: RwLock<restore::SeenRange>,
-    waits_after_restore: AtomicBool,
+    newest: RwLock<restore::Newest>,
+    continues_after_restore: AtomicBool,
+    /// The number of running pruners. More than one is an error.
+    pruners: AtomicUsize,
 }
 
 impl Receipts {
@@ -52,14 +53,20 @@ impl Receipts {
             name: name.to_owned(),
             owner: RwLock::default(),
             skipped_replays: AtomicU64::new(0),
-            latest_range: RwLock::default(),
-            waits_after_restore: AtomicBool::new(false),
+            newest: RwLock::default(),
+            continues_after_restore: AtomicBool::new(false),
+            pruners: AtomicUsize::new(0),
         }))
     }
 
     /// Returns how often a claim has skipped a replayed dead letter: another group's, or one that this group has applied.
     pub fn skipped_replays(&self) -> u64 {
         self.0.skipped_replays.load(Ordering::Relaxed)
+    }
+
+    /// Tells these receipts from others of the same engine, which may have the same name.
+    fn id(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
     }
 
     /// Returns a partition's key in the tables. A recreated topic reuses its name and offsets, but not its id.

@@ -5,14 +5,15 @@ use std::sync::{Arc, PoisonError};
 use keyway::Failure;
 
 use crate::Receipts;
-use crate::executor::{Executor, call, unexpected_result};
+use crate::executor::{Executor, OLD_SCHEMA, call, unexpected_result};
+
+/// The min version of the schema, as `receipts_version()` returns it.
+const SCHEMA_VERSION: u32 = 4;
 
 #[derive(Debug)]
 pub(crate) struct Owner {
     group: String,
     former_groups: Vec<String>,
-    /// True for the schema of 0.1.6, which stays until a privileged role has upgraded it.
-    pub(crate) has_old_schema: bool,
     /// True if claims keep the pruner out with a lock. A serializable prune would abort the transactions that it overlaps.
     pub(crate) locks_floors: bool,
 }
@@ -47,13 +48,13 @@ impl Receipts {
         &self,
         pool: &mut impl Executor,
         group: &str,
-    ) -> Result<Arc<Owner>, Failure> {
+    ) -> Result<(), Failure> {
         let owner = self.register(pool, group).await?;
         *self.0.owner.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&owner));
-        self.reject_other(owner, group)
+        self.reject_other(owner, group).map(drop)
     }
 
-    /// Makes `group` the owner if there is none.
+    /// Makes `group` the owner if there is none. Fails if the schema is out of date.
     async fn register(
         &self,
         executor: &mut impl Executor,
@@ -66,14 +67,17 @@ impl Receipts {
         )
         .await?;
         let version_at = former_groups.iter().position(String::is_empty);
-        let locks_floors = version_at.is_none() || is_serializable(&former_groups);
+        let version = version_at.and_then(|at| former_groups.get(at + 1)?.parse::<u32>().ok());
+        if version < Some(SCHEMA_VERSION) {
+            return Err(Failure::unavailable(OLD_SCHEMA));
+        }
+        let locks_floors = is_serializable(&former_groups);
         former_groups.truncate(version_at.unwrap_or(usize::MAX));
         let group = former_groups.pop().ok_or_else(unexpected_result)?;
         Ok(Arc::new(Owner {
             group,
             former_groups,
             locks_floors,
-            has_old_schema: version_at.is_none(),
         }))
     }
 

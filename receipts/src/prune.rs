@@ -2,18 +2,22 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use keyway::for_receipts::{
-    DATABASE_RESTORED, committed_range, group_of_member, log_start, report_trouble,
+    DATABASE_RESTORED, PrunedRange, commit_ranges, committed_range, fingerprint, group_of_member,
+    log_start, ranges_of_member, report_trouble,
 };
-use keyway::{Engine, Failure, PartitionStatus, TroubleKind};
+use keyway::{Engine, Failure, PartitionStatus, TopicId, TroubleKind};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::Receipts;
 use crate::executor::{Executor, call, unexpected_result};
-use crate::restore::{OLD_SCHEMA, SeenRange};
+use crate::restore::{RESTORED, counter_log};
+
+const SECOND_PRUNER: &str = "two pruners run on one `Receipts` or its clones: call `Receipts::new` for each database and \
+                             each engine, with the same name as before";
 
 const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,18 +41,11 @@ impl Receipts {
     /// After a failover or a restore it deletes nothing until you confirm. It logs an error, and the status has the trouble
     /// [`DatabaseRestored`](keyway::TroubleKind::DatabaseRestored), with the steps.
     ///
+    /// A `Receipts` has one pruner. While a second one runs, neither prunes, and a claim stops the engine.
+    ///
     /// A partition that could not be pruned for a minute is reported as [`PruningFails`](keyway::TroubleKind::PruningFails).
     pub async fn prune_forever(&self, mut pool: impl Executor, engine: &Engine) -> Infallible {
-        let mut pruner = Pruner {
-            receipts: self,
-            engine,
-            logs: HashMap::new(),
-            latest_range: SeenRange::default(),
-            completed: 0,
-            confirmed_history: String::new(),
-            is_restored: false,
-            has_old_schema: false,
-        };
+        let mut pruner = Pruner::start(self, engine);
         let (mut next_warning, mut logged_replays) = (Instant::now(), 0);
         loop {
             let failure = pruner.prune_all(&mut pool).await.err();
@@ -75,6 +72,14 @@ impl Receipts {
             sleep(PRUNE_INTERVAL).await;
         }
     }
+
+    /// Each pruner would take the other's database for a restored one.
+    pub(crate) fn reject_second_pruner(&self) -> Result<(), Failure> {
+        if self.0.pruners.load(Ordering::Relaxed) > 1 {
+            return Err(Failure::stop(SECOND_PRUNER));
+        }
+        Ok(())
+    }
 }
 
 struct Pruner<'p> {
@@ -82,19 +87,18 @@ struct Pruner<'p> {
     engine: &'p Engine,
     /// Those of the assigned partitions.
     logs: HashMap<String, Progress>,
-    /// Not that of `receipts`, which may have another pruner for another database.
-    latest_range: SeenRange,
-    /// How many records the member had completed before that range was written.
-    completed: u64,
+    /// How many records the member had completed before this pruner's last write, if it has written.
+    completed: Option<u64>,
     /// As of the last response.
     confirmed_history: String,
     is_restored: bool,
-    has_old_schema: bool,
 }
 
 /// How far a log is pruned.
 struct Progress {
-    range: SeenRange,
+    range: Option<PrunedRange>,
+    /// The partition's base, highest complete offset and number of holes, when its commit was last given a range.
+    position: Option<(i64, i64, u64)>,
     /// The offset at which the last deletion has ended.
     resume_at: i64,
     rescanned_at: Instant,
@@ -104,7 +108,8 @@ struct Progress {
 impl Default for Progress {
     fn default() -> Self {
         Self {
-            range: SeenRange::default(),
+            range: None,
+            position: None,
             resume_at: 0,
             rescanned_at: Instant::now(),
             pruned_at: Instant::now(),
@@ -123,33 +128,60 @@ impl Progress {
     }
 }
 
-impl Pruner<'_> {
+impl Drop for Pruner<'_> {
+    fn drop(&mut self) {
+        ranges_of_member(self.engine).end_pruner(self.receipts.id());
+        self.receipts.0.pruners.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl<'p> Pruner<'p> {
+    fn start(receipts: &'p Receipts, engine: &'p Engine) -> Self {
+        if receipts.0.pruners.fetch_add(1, Ordering::Relaxed) > 0 {
+            tracing::error!("{SECOND_PRUNER}");
+        }
+        ranges_of_member(engine).start_pruner(receipts.id(), &receipts.0.name);
+        Self {
+            receipts,
+            engine,
+            logs: HashMap::new(),
+            completed: None,
+            confirmed_history: String::new(),
+            is_restored: false,
+        }
+    }
+
     /// An outdated status is safe: what was ever committed is done.
     async fn prune_all(&mut self, pool: &mut impl Executor) -> Result<(), Failure> {
         let (receipts, status) = (self.receipts, self.engine.status());
-        let assigned = Vec::from_iter(
-            status
-                .partitions
-                .iter()
-                .filter_map(|it| Some((receipts.log(it.topic_id?, it.partition.partition), it))),
-        );
+        let assigned = Vec::from_iter(status.partitions.iter().filter_map(|it| {
+            let topic = it.topic_id?;
+            Some((receipts.log(topic, it.partition.partition), topic, it))
+        }));
         self.logs = HashMap::from_iter(
             assigned
                 .iter()
-                .map(|(log, _)| (log.clone(), self.logs.remove(log).unwrap_or_default())),
+                .map(|(log, ..)| (log.clone(), self.logs.remove(log).unwrap_or_default())),
         );
-        let owner = timeout(
+        timeout(
             QUERY_TIMEOUT,
             receipts.refresh_owner(pool, group_of_member(&status)),
         )
         .await??;
-        self.record_schema(owner.has_old_schema);
-        let mut result = Ok(());
-        for (log, partition) in assigned {
-            result = self
-                .prune(pool, log, partition, status.completed)
+        receipts.reject_second_pruner()?;
+        let (mut result, mut outdated) = (Ok(()), Vec::new());
+        for (log, topic, partition) in assigned {
+            match self
+                .prune(pool, (log, topic), partition, status.completed)
                 .await
-                .and(result);
+            {
+                Ok(true) => outdated.push(partition.partition.clone()),
+                other => result = other.map(drop).and(result),
+            }
+        }
+        // A prune follows its commit, so the last range before a lull would otherwise never be stored.
+        if !outdated.is_empty() {
+            commit_ranges(self.engine, outdated);
         }
         // A member without partitions does not learn of a confirmation.
         let is_restored = self.is_restored && !status.partitions.is_empty();
@@ -160,20 +192,21 @@ impl Pruner<'_> {
         result
     }
 
+    /// Prunes one partition. Returns true if its commit should store the newest range, since its records have moved on.
     async fn prune(
         &mut self,
         pool: &mut impl Executor,
-        log: String,
+        (log, topic): (String, TopicId),
         status: &PartitionStatus,
         completed: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
+        let (receipts, ranges) = (self.receipts, ranges_of_member(self.engine));
         let (partition, committed) = (&status.partition, committed_range(status));
-        let (progress, latest) = (
-            self.logs.entry(log.clone()).or_default(),
-            &mut self.latest_range,
-        );
+        let (inherited, generation) = ranges.unchecked(receipts.id(), &receipts.0.name);
+        let newest = || receipts.newest().map(|(range, _)| range);
+        let progress = self.logs.entry(log.clone()).or_default();
         let mut arguments = vec![
-            self.receipts.0.name.clone(),
+            receipts.0.name.clone(),
             log.clone(),
             format!("{}:{}", partition.topic, partition.partition),
             committed.start.to_string(),
@@ -186,20 +219,25 @@ impl Pruner<'_> {
                 String::new()
             },
         ];
-        // The schema of 0.1.6 ignores these, and returns no numbers.
-        arguments.extend(progress.range.arguments());
-        arguments.extend(latest.arguments());
+        arguments.extend(receipts.range_arguments(progress.range.as_ref()));
+        arguments.extend(receipts.range_arguments(newest().as_ref()));
         arguments.push(progress.next_start().to_string());
-        let counter_log = format!("{log}.progress");
-        if completed != self.completed {
-            arguments.push(counter_log.clone());
-        }
+        // The newest range must be younger than each completed record, and than each inherited range.
+        let must_write = self.completed != Some(completed) || !inherited.is_empty();
+        arguments.push(if must_write {
+            counter_log(&log)
+        } else {
+            String::new()
+        });
+        arguments.extend(receipts.inherited_arguments(&inherited));
+
         let result = timeout(QUERY_TIMEOUT, call(pool, "prune", arguments)).await??;
         let [state, history, numbers @ ..] = &result[..] else {
             return Err(unexpected_result());
         };
         let numbers = Vec::from_iter(numbers.iter().map_while(|it| it.parse::<i64>().ok()));
         (progress.pruned_at, progress.resume_at) = (Instant::now(), 0);
+        let mut is_outdated = false;
         if let [
             start,
             end,
@@ -209,49 +247,38 @@ impl Pruner<'_> {
             ref counter @ ..,
         ] = numbers[..]
         {
-            let range = SeenRange {
-                log,
+            let range = PrunedRange {
+                name: fingerprint(receipts.0.name.as_bytes()),
+                topic_id: topic.bytes(),
+                partition: partition.partition,
+                is_counter: false,
                 start,
                 end,
                 confirmed_at,
-                seen_at: Some(std::time::Instant::now()),
+                history: history.clone(),
             };
             let written = match *counter {
-                [end, ..] => SeenRange {
-                    log: counter_log,
+                [end, ..] => Some(PrunedRange {
+                    is_counter: true,
                     start: 0,
                     end,
-                    ..range
-                },
-                [] => range.clone(),
+                    ..range.clone()
+                }),
+                [] => (is_new == 1 && start < end).then(|| range.clone()),
             };
-            let is_new = is_new == 1 || !counter.is_empty();
-            if !written.is_empty() && (is_new || latest.is_empty()) {
-                latest.clone_from(&written);
-                self.receipts.set_latest_range(written);
-                if is_new {
-                    self.completed = completed;
-                }
+            let position = Some((status.base, status.highest_complete, status.holes));
+            is_outdated = written.is_some() || progress.position != position;
+            if let Some(written) = written {
+                receipts.set_newest(written);
+                self.completed = Some(completed);
             }
-            (progress.range, progress.resume_at) = (range, resume_at);
+            ranges.set_newest(receipts.id(), generation, newest());
+            (progress.range, progress.position, progress.resume_at) =
+                (Some(range), position, resume_at);
         }
         self.confirmed_history.clone_from(history);
-        self.record_restore(state == "restored");
-        Ok(())
-    }
-
-    fn record_schema(&mut self, is_old: bool) {
-        if is_old && !self.has_old_schema {
-            tracing::warn!("{OLD_SCHEMA}");
-            // This is a backup from before the upgrade. It can't check ranges, so the next prune marks it as a failback.
-            if !self.confirmed_history.is_empty() {
-                self.record_restore(true);
-                self.receipts.set_latest_range(SeenRange::default());
-                self.latest_range = SeenRange::default();
-                self.logs.clear();
-            }
-        }
-        self.has_old_schema = is_old;
+        self.record_restore(state == RESTORED);
+        Ok(is_outdated)
     }
 
     fn record_restore(&mut self, is_restored: bool) {
@@ -270,11 +297,6 @@ impl Pruner<'_> {
     }
 
     fn report(&self, kind: TroubleKind, error: Option<String>) {
-        report_trouble(
-            self.engine,
-            kind,
-            Arc::as_ptr(&self.receipts.0).addr(),
-            error,
-        );
+        report_trouble(self.engine, kind, self.receipts.id(), error);
     }
 }

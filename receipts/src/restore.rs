@@ -3,101 +3,104 @@
 //! The SQL function compares the server's identifiers and timeline, but a restored snapshot keeps those. So a member also sends the
 //! range that it has written last. A backup that lacks any of the member's ranges lacks that one, and since each prune checks it
 //! first, no prune can cover the loss up. While no range grows, as behind a stuck key, a progress counter takes its place.
+//!
+//! The group's commits store that range too, and a partition's next owner inherits it. That finds a restore under a stopped group.
 
+use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use keyway::Failure;
+use keyway::for_receipts::{PrunedRange, ranges_of_record};
+use keyway::{Failure, Record, TopicId};
 
 use crate::Receipts;
-use crate::executor::{Executor, call};
-use crate::owner::{Owner, literal};
+use crate::owner::literal;
 
-pub(crate) const OLD_SCHEMA: &str = "the receipts have the schema of 0.1.6, which misses some restores: run keyway_receipts::SCHEMA as its owner";
+/// The SQL function's result if the database may have lost writes.
+pub(crate) const RESTORED: &str = "restored";
 
-/// A range of pruned offsets that the database has acknowledged. An empty one proves nothing.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct SeenRange {
-    pub(crate) log: String,
-    pub(crate) start: i64,
-    pub(crate) end: i64,
-    /// The time of the last confirmation then. A later one accepts the loss of this range.
-    pub(crate) confirmed_at: i64,
-    pub(crate) seen_at: Option<Instant>,
-}
-
-impl SeenRange {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.start >= self.end
-    }
-
-    pub(crate) fn arguments(&self) -> [String; 4] {
-        [
-            self.log.clone(),
-            self.start.to_string(),
-            self.end.to_string(),
-            self.confirmed_at.to_string(),
-        ]
-    }
-}
+/// The range that the pruner has written last, and when the database acknowledged it.
+pub(crate) type Newest = Option<(PrunedRange, Instant)>;
 
 impl Receipts {
-    /// Makes claims fail as [unavailable](Failure::unavailable) from a failover or a restore until you confirm it. By default new
-    /// records are applied meanwhile.
+    /// Lets new records go on after a failover or a restore. By default their claims fail as [unavailable](Failure::unavailable)
+    /// until you confirm it.
     ///
-    /// Choose it if a handler decides by what it reads, such as a balance: the repair does not undo those decisions. It adds a
-    /// statement to each claim, and a switchover without loss stops the service too. Each database then needs its own `Receipts`.
+    /// Choose it only if your writes commute, as additions do, and no handler decides by what it reads: the repair applies the
+    /// lost writes after the newer ones. The restore is still reported, and pruning still waits.
     #[must_use]
-    pub fn wait_after_restore(self) -> Self {
-        self.0.waits_after_restore.store(true, Ordering::Relaxed);
+    #[doc(alias("failover", "commutative"))]
+    pub fn continue_after_restore(self) -> Self {
+        self.0
+            .continues_after_restore
+            .store(true, Ordering::Relaxed);
         self
     }
 
-    /// Checks within the transaction, since the pruner may reach a restored database later than a backlog of records.
-    pub(crate) async fn reject_if_restored(
-        &self,
-        tx: &mut impl Executor,
-        owner: &Owner,
-    ) -> Result<(), Failure> {
-        if !self.0.waits_after_restore.load(Ordering::Relaxed) {
-            return Ok(());
+    /// Returns the arguments that check the database ahead of a claim, unless records go on after a restore.
+    ///
+    /// The check is part of the claim, since the pruner may reach a restored database later than a backlog of records.
+    pub(crate) fn restore_check(&self, record: &Record) -> Option<Vec<String>> {
+        if self.0.continues_after_restore.load(Ordering::Relaxed) {
+            return None;
         }
-        if owner.has_old_schema {
-            return Err(Failure::unavailable(OLD_SCHEMA));
-        }
+        // In this order: the pruner sets its range before it lets go of the inherited ones.
+        let (inherited, _) = ranges_of_record(record).unchecked(self.id(), &self.0.name);
+        let (newest, seen_at) = self.newest().unzip();
+        let age = seen_at.map(|at| at.elapsed()).unwrap_or_default();
         let mut arguments = vec![self.0.name.clone()];
-        let range = self.latest_range();
-        arguments.extend(range.arguments());
-        arguments.push(
-            range
-                .seen_at
-                .map_or(0, |at| at.elapsed().as_millis())
-                .to_string(),
-        );
-        if call(tx, "is_restored", arguments).await? == ["false"] {
-            return Ok(());
-        }
-        Err(Failure::unavailable(format!(
+        arguments.extend(self.range_arguments(newest.as_ref()));
+        arguments.extend([age.as_millis().to_string(), inherited.len().to_string()]);
+        arguments.extend(self.inherited_arguments(&inherited));
+        Some(arguments)
+    }
+
+    /// Returns a range's log, start, end and confirmation. `None` is sent as an empty range, which proves nothing.
+    pub(crate) fn range_arguments(&self, range: Option<&PrunedRange>) -> [String; 4] {
+        let Some((range, topic)) = range.and_then(|it| Some((it, TopicId::new(it.topic_id)?)))
+        else {
+            return ["", "0", "0", "0"].map(String::from);
+        };
+        let log = self.log(topic, range.partition);
+        [
+            if range.is_counter {
+                counter_log(&log)
+            } else {
+                log
+            },
+            range.start.to_string(),
+            range.end.to_string(),
+            range.confirmed_at.to_string(),
+        ]
+    }
+
+    /// Returns the arguments of each range, followed by the history of the database that must have it.
+    pub(crate) fn inherited_arguments(
+        &self,
+        ranges: &BTreeSet<PrunedRange>,
+    ) -> impl Iterator<Item = String> {
+        ranges.iter().flat_map(|range| {
+            let arguments = self.range_arguments(Some(range)).into_iter();
+            arguments.chain([range.history.clone()])
+        })
+    }
+
+    pub(crate) fn newest(&self) -> Newest {
+        let newest = self.0.newest.read();
+        newest.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_newest(&self, range: PrunedRange) {
+        let newest = self.0.newest.write();
+        *newest.unwrap_or_else(PoisonError::into_inner) = Some((range, Instant::now()));
+    }
+
+    pub(crate) fn waiting_for_confirmation(&self) -> Failure {
+        Failure::unavailable(format!(
             "waiting for the database: {}",
             self.restore_remedy()
-        )))
-    }
-
-    fn latest_range(&self) -> SeenRange {
-        self.0
-            .latest_range
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
-    pub(crate) fn set_latest_range(&self, range: SeenRange) {
-        *self
-            .0
-            .latest_range
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = range;
+        ))
     }
 
     pub(crate) fn restore_remedy(&self) -> String {
@@ -107,4 +110,9 @@ impl Receipts {
              confirm with `SELECT confirm_receipts({name})`, and start the group. After a switchover without loss, only confirm"
         )
     }
+}
+
+/// Returns the key of a log's progress counter.
+pub(crate) fn counter_log(log: &str) -> String {
+    format!("{log}.progress")
 }

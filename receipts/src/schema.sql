@@ -1,4 +1,4 @@
--- Version 3 of Keyway's receipts. Members of 0.1.5 (version 1) call `claim`, `claim_batch` and `prune`. Those of 0.1.6 (version 2)
+-- Version 4 of Keyway's receipts. Members of 0.1.5 (version 1) call `claim`, `claim_batch` and `prune`. Those of 0.1.6 (version 2)
 -- call `keyway_receipts` with fewer arguments.
 --
 -- A record has been applied if it has a receipt, or lies in a range that its group has read and committed. Pruning extends the
@@ -8,6 +8,10 @@ DECLARE
     installed int := 0;
     callers_path CONSTANT text := current_setting('search_path');
     is_hidden boolean;
+    lacks_own_path boolean;
+    entry_point pg_proc;
+    option text[];
+    callers_value text;
     home text;
     new_tables text;
     role_id oid;
@@ -16,11 +20,12 @@ PERFORM pg_advisory_xact_lock(hashtext('keyway_receipts'));
 IF EXISTS (SELECT FROM pg_proc WHERE proname = 'receipts_version' AND pg_function_is_visible(oid)) THEN
     installed := receipts_version();
 END IF;
--- In the schema `keyway`, two functions of 0.1.7 are replaced, unless they have their own path or their owner has altered them.
-IF installed > 3 OR installed = 3 AND (
+IF installed >= 4 THEN RETURN; END IF;
+-- In the schema `keyway`, the functions of 0.1.7 may have used the application's tables, unless their owner has altered them.
+lacks_own_path := installed = 3 AND (
     SELECT bool_and(pronamespace::regnamespace::text = 'keyway' AND prosrc NOT LIKE '%callers_path%' AND proconfig IS NULL AND NOT prosecdef)
     FROM pg_proc WHERE oid IN (to_regprocedure('keyway_receipts(text[])'), to_regprocedure('confirm_receipts(text)'))
-) IS NOT TRUE THEN RETURN; END IF;
+) IS TRUE;
 
 -- An upgrade stays in its schema, since new tables in an earlier one would hide the receipts.
 home := coalesce(
@@ -31,7 +36,25 @@ home := coalesce(
 );
 -- A migration tool may have another path than the service.
 is_hidden := home = 'keyway' AND EXISTS (SELECT FROM pg_class WHERE relname IN ('receipts', 'floors') AND relnamespace::regnamespace::text <> home);
-PERFORM set_config('search_path', CASE installed WHEN 3 THEN 'keyway, ' || callers_path ELSE home END, true);
+PERFORM set_config('search_path', home, true);
+SELECT * INTO entry_point FROM pg_proc WHERE oid = to_regprocedure('keyway_receipts(text[])');
+
+CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 4' LANGUAGE sql;
+
+-- Returns true if a range is gone that a member has seen since the last confirmation. `seen` has its log, its start, its end, and the
+-- time of the last confirmation then. Ranges only grow, so the database was restored, even if its history is the same.
+-- A progress counter is passed as a range from 0.
+CREATE OR REPLACE FUNCTION is_receipt_range_lost(of_name text, seen text[]) RETURNS boolean AS $$
+BEGIN
+    -- Each claim calls this. In statements of their own, the queries after the first match cost nothing.
+    IF (seen[2]::bigint < seen[3]::bigint) IS NOT TRUE THEN RETURN false; END IF;
+    PERFORM FROM floors WHERE log = seen[1] AND floor >= seen[3]::bigint;
+    IF FOUND THEN RETURN false; END IF;
+    PERFORM FROM receipt_progress WHERE log = seen[1] AND counter >= seen[3]::bigint;
+    IF FOUND THEN RETURN false; END IF;
+    RETURN NOT EXISTS (SELECT FROM receipt_ranges WHERE log = seen[1] AND start_offset <= seen[2]::bigint AND end_offset >= seen[3]::bigint)
+       AND NOT EXISTS (SELECT FROM receipt_confirmations WHERE name = of_name AND confirmed_at > seen[4]::bigint);
+END $$ LANGUAGE plpgsql STABLE;
 
 IF installed < 3 THEN
 
@@ -144,18 +167,6 @@ END $$ LANGUAGE plpgsql;
 CREATE OR REPLACE FUNCTION is_receipts_history(confirmed text) RETURNS boolean AS $$
     SELECT starts_with(confirmed || '/', receipts_history() || '/');
 $$ LANGUAGE sql;
-
--- Returns true if a range is gone that a member has seen since the last confirmation. `seen` has its log, its start, its end, and the
--- time of the last confirmation then. Ranges only grow, so the database was restored, even if its history is the same.
--- A progress counter is passed as a range from 0.
-CREATE OR REPLACE FUNCTION is_receipt_range_lost(of_name text, seen text[]) RETURNS boolean AS $$
-BEGIN
-    RETURN seen[2]::bigint < seen[3]::bigint
-       AND NOT EXISTS (SELECT FROM floors WHERE log = seen[1] AND floor >= seen[3]::bigint)
-       AND NOT EXISTS (SELECT FROM receipt_ranges WHERE log = seen[1] AND start_offset <= seen[2]::bigint AND end_offset >= seen[3]::bigint)
-       AND NOT EXISTS (SELECT FROM receipt_progress WHERE log = seen[1] AND counter >= seen[3]::bigint)
-       AND NOT EXISTS (SELECT FROM receipt_confirmations WHERE name = of_name AND confirmed_at > seen[4]::bigint);
-END $$ LANGUAGE plpgsql STABLE;
 
 -- Gives a name to a group if it has none. Members of version 1 pass no group.
 CREATE OR REPLACE FUNCTION register_receipts(of_name text, of_group text) RETURNS receipt_names AS $$
@@ -301,8 +312,6 @@ BEGIN
     IF NOT FOUND THEN RAISE 'no receipts have the name %: see the table receipt_names', quote_literal(of_name); END IF;
 END $$ LANGUAGE plpgsql;
 
-CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 3' LANGUAGE sql;
-
 -- Where functions are not public by default, the callers of the old ones need the new ones too.
 FOR role_id IN
     SELECT DISTINCT grantee FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
@@ -323,6 +332,8 @@ DECLARE
     setting text;
     pruned text[];
     progress bigint;
+    confirmed text;
+    ranges text[];
     callers_path text;
     response text[];
 BEGIN
@@ -350,6 +361,23 @@ BEGIN
         IF current_setting('lock_timeout') = '0' THEN setting := set_config('lock_timeout', '6s', true); END IF;
     END IF;
 
+    -- A prefix of a claim: the name, the member's latest range, that range's age, and the number of inherited ranges that follow.
+    IF request[1] = 'unless_restored' THEN
+        size := 8 + 5 * request[8]::int;
+        SELECT history INTO confirmed FROM receipt_names WHERE name = request[2];
+        IF NOT FOUND THEN confirmed := (register_receipts(request[2], NULL)).history; END IF;
+        IF NOT is_receipts_history(confirmed) THEN RETURN '{restored}'; END IF;
+        -- The snapshot of an older transaction lacks the range, and no restore lies between them.
+        IF clock_timestamp() - now() < request[7]::bigint * interval '1 ms' AND is_receipt_range_lost(request[2], request[3 : 6]) THEN
+            RETURN '{restored}';
+        END IF;
+        -- An inherited range comes from a commit, and has no age. Its fifth field is the history of its database, if the name has several.
+        FOR at IN 9 .. size BY 5 LOOP
+            IF request[at + 4] IN ('', confirmed) AND is_receipt_range_lost(request[2], request[at : at + 3]) THEN RETURN '{restored}'; END IF;
+        END LOOP;
+        request := request[size + 1 :];
+    END IF;
+
     CASE request[1]
     WHEN 'claim', 'claim_optimistically' THEN
         IF request[1] <> 'claim' AND current_setting('transaction_isolation') <> 'read committed' THEN
@@ -371,6 +399,7 @@ BEGIN
         -- Version 2 ignores the request for its version, and no group has an empty name.
         RETURN (register_receipts(request[2], request[3])).groups
             || CASE request[4] WHEN 'version' THEN ARRAY['', receipts_version()::text, current_setting('transaction_isolation')] END;
+    -- For members of version 3.
     WHEN 'is_restored' THEN
         RETURN ARRAY[(
             NOT is_receipts_history((register_receipts(request[2], NULL)).history)
@@ -388,18 +417,20 @@ BEGIN
                 (register_receipts(request[2], NULL)).history
             ];
         END IF;
-        -- The ranges are this log's, and the member's latest. The mark tells all other members, and outlasts this one.
-        IF is_receipt_range_lost(request[2], request[9 : 12]) OR is_receipt_range_lost(request[2], request[13 : 16]) THEN
+        -- The ranges are this log's, the member's latest, and the inherited ones. The mark tells all other members, and outlasts this one.
+        ranges := request[9 : 12] || ''::text || request[13 : 16] || ''::text || request[19 :];
+        FOR at IN 1 .. cardinality(ranges) BY 5 LOOP
+            CONTINUE WHEN is_receipt_range_lost(request[2], ranges[at : at + 3]) IS NOT TRUE;
             PERFORM register_receipts(request[2], NULL);
             -- Checked again in one snapshot, so that it can't undo a confirmation.
-            UPDATE receipt_names SET history = 'restored' WHERE name = request[2] AND is_receipts_history(history)
-            AND (is_receipt_range_lost(request[2], request[9 : 12]) OR is_receipt_range_lost(request[2], request[13 : 16]));
-        END IF;
+            UPDATE receipt_names SET history = 'restored' WHERE name = request[2] AND ranges[at + 4] IN ('', history)
+            AND is_receipts_history(history) AND is_receipt_range_lost(request[2], ranges[at : at + 3]);
+        END LOOP;
         pruned := prune_committed_receipts(
             request[2], request[3], request[4], request[5]::bigint, request[6]::bigint, request[7]::bigint, request[10]::bigint, request[17]::bigint
         );
-        -- The member has completed records since its latest range, and this prune has added none.
-        IF request[18] <> '' AND pruned[5] = '0' THEN
+        -- The member needs a newer range than its latest, and this prune has added none.
+        IF request[18] <> '' AND (pruned[5] = '0' OR pruned[1] = pruned[2]) THEN
             INSERT INTO receipt_progress AS last VALUES (request[18], 1)
             ON CONFLICT (log) DO UPDATE SET counter = last.counter + 1 RETURNING counter INTO progress;
             pruned := pruned || progress::text;
@@ -407,6 +438,18 @@ BEGIN
         RETURN ARRAY[CASE WHEN pruned IS NULL THEN 'restored' ELSE 'pruned' END, (register_receipts(request[2], NULL)).history] || pruned;
     END CASE;
 END $$ LANGUAGE plpgsql;
+
+-- Replacing a function drops what has been set for it.
+IF entry_point.prosecdef THEN ALTER FUNCTION keyway_receipts(text[]) SECURITY DEFINER; END IF;
+FOR option IN SELECT regexp_match(it, '^(.*?)=(.*)$') FROM unnest(entry_point.proconfig) AS it LOOP
+    -- SET would quote a list, such as a path, as one item.
+    callers_value := current_setting(option[1], true);
+    PERFORM set_config(option[1], option[2], true);
+    EXECUTE format('ALTER FUNCTION %s.keyway_receipts(text[]) SET %s FROM CURRENT', entry_point.pronamespace::regnamespace, option[1]);
+    PERFORM set_config(option[1], callers_value, true);
+END LOOP;
+
+IF installed < 3 OR lacks_own_path THEN
 
 -- Declares that this database has all writes below the group's committed offsets.
 CREATE OR REPLACE FUNCTION confirm_receipts(of_name text) RETURNS void AS $$
@@ -431,7 +474,7 @@ BEGIN
     ON CONFLICT (name) DO UPDATE SET confirmed_at = greatest(excluded.confirmed_at, last.confirmed_at + 1);
 END $$ LANGUAGE plpgsql;
 
-IF is_hidden AND installed = 3 THEN
+IF is_hidden AND lacks_own_path THEN
     -- 0.1.7 has set no path, so that table came later. A history that names it would now look like a restore.
     -- One that names a replaced copy of this schema does show a restore.
     UPDATE receipt_names SET history = regexp_replace(history, '/[0-9]+', '/' || 'receipts'::regclass::oid)
@@ -445,6 +488,9 @@ ELSIF is_hidden THEN
     ALTER FUNCTION keyway_receipts(text[]) SET search_path FROM CURRENT;
     ALTER FUNCTION confirm_receipts(text) SET search_path FROM CURRENT;
 END IF;
+
+END IF; -- installed < 3 OR lacks_own_path
+
 PERFORM set_config('search_path', callers_path, true);
 
 -- A service must still start if its role owns nothing, or during a failover.

@@ -8,12 +8,14 @@ use keyway_tests::{command, wait};
 
 use crate::TIMEOUT;
 use crate::fixture::{ACCOUNTS, Ledger, for_each_handler};
+use crate::handlers::BALANCES;
 use crate::member::{Handler, Member};
 use crate::roles::create_service_role;
-use crate::schema::{SCHEMA_0_1_6, Schema, Session};
+use crate::schema::{SCHEMA_0_1_7, Schema, Session};
 use crate::service::Variant;
 
 const TROUBLE: &str = "trouble database_restored: ";
+const WAITING: &str = "failed: waiting for the database";
 
 fn verify(scenario: fn(&Postgres, &mut Ledger<'_>, Member)) {
     for_each_handler(&[Variant::Ledger, Variant::Sqlx], |handler| {
@@ -42,8 +44,10 @@ fn reported_steps(member: &Member) -> [String; 2] {
 }
 
 fn repair(ledger: &mut Ledger<'_>, running: Member) {
+    let before = ledger.schema.query(BALANCES);
     ledger.pay();
-    ledger.until_committed();
+    running.until_logged(WAITING);
+    assert_eq!(ledger.schema.query(BALANCES), before);
     follow_steps(ledger, running);
 }
 
@@ -97,7 +101,11 @@ fn replica_that_lags() {
 #[test]
 #[ignore = "receipts"]
 fn failback() {
-    verify(|primary, ledger, member| {
+    for_each_handler(&[Variant::Sqlx], |handler| {
+        let primary = &Postgres::primary();
+        let ledger = &mut Ledger::new(primary, handler);
+        create_service_role(&ledger.schema);
+        let member = ledger.member_with(|options| options.continues_after_restore = true);
         let mut replica = stopped_replica(primary, ledger);
         primary.crash();
         replica.take_over(primary);
@@ -110,7 +118,9 @@ fn failback() {
         ledger
             .schema
             .until("history = 'failback' FROM receipt_names");
-        repair(ledger, member);
+        ledger.pay();
+        ledger.until_committed();
+        follow_steps(ledger, member);
     });
 }
 
@@ -182,20 +192,20 @@ fn restored_base_backup() {
 
 #[test]
 #[ignore = "receipts"]
-fn no_record_passes_a_restore_if_claims_wait() {
+fn backlog_does_not_pass_a_restore() {
     for_each_handler(&[Variant::Sqlx], |handler| {
         let primary = Postgres::primary();
         let mut ledger = Ledger::new(&primary, handler);
         create_service_role(&ledger.schema);
         let restore = primary.base_backup();
-        let member = ledger.member_with(|options| options.waits_after_restore = true);
+        let member = ledger.member();
         ledger.pay();
         ledger.until_pruned();
         member.process.pause();
         restore();
         ledger.pay();
         member.process.resume();
-        member.until_logged("failed: waiting for the database");
+        member.until_logged(WAITING);
         member.until_logged(TROUBLE);
         ledger.schema.reconnect();
         assert!(ledger.schema.query("TABLE accounts").is_empty());
@@ -209,18 +219,15 @@ fn backup_from_before_the_upgrade() {
     let (primary, handler) = (
         Postgres::primary(),
         Handler {
-            variant: Variant::Copied,
+            variant: Variant::Sqlx,
             is_batched: false,
         },
     );
     let mut ledger = Ledger::new(&primary, handler);
-    ledger.schema = Schema::with_tables(&primary, SCHEMA_0_1_6);
-    let member = ledger.member();
-    ledger.pay();
-    ledger.until_pruned();
-    member.until_logged("have the schema of 0.1.6");
+    ledger.schema = Schema::with_tables(&primary, SCHEMA_0_1_7);
     let restore = primary.base_backup();
     ledger.schema.query(keyway_receipts::SCHEMA);
+    let member = ledger.member();
     for _ in 0..2 {
         ledger.pay();
         ledger.until_pruned();
@@ -228,7 +235,8 @@ fn backup_from_before_the_upgrade() {
     assert_eq!(member.logged("lost writes"), None);
     restore();
     ledger.schema.reconnect();
-    member.until_logged(TROUBLE);
+    ledger.pay();
+    member.until_logged("failed: the receipts' schema is out of date");
     ledger.schema.query(keyway_receipts::SCHEMA);
     create_service_role(&ledger.schema);
     repair(&mut ledger, member);

@@ -100,7 +100,7 @@ impl<'s> Ledger<'s> {
             events: self.events.clone(),
             is_transactional: false,
             starts_at_end: false,
-            waits_after_restore: false,
+            continues_after_restore: false,
         };
         change(&mut options);
         Member::start(&options, proxy)

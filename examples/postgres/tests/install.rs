@@ -8,14 +8,14 @@ use keyway_tests::postgres::Postgres;
 
 use crate::fixture::{Ledger, for_each_handler};
 use crate::proxy::COMMIT_RESPONSE;
-use crate::schema::{SCHEMA_0_1_6, Schema};
+use crate::schema::{SCHEMA_0_1_6, SCHEMA_0_1_7, Schema};
 use crate::service::Variant;
 use crate::v0_1_5;
 
 #[test]
 fn members_install_at_once() {
     for level in ["read committed", "serializable"] {
-        for tables in ["", v0_1_5::SCHEMA, SCHEMA_0_1_6] {
+        for tables in ["", v0_1_5::SCHEMA, SCHEMA_0_1_6, SCHEMA_0_1_7] {
             let schema = Schema::with_tables(Postgres::shared(), tables);
             thread::scope(|scope| {
                 for session in [(); 4].map(|()| schema.session()) {
@@ -37,17 +37,17 @@ fn members_install_at_once() {
 fn newer_schema_stays() {
     let schema = Schema::create(Postgres::shared());
     schema.query(
-        "CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 4' LANGUAGE sql",
+        "CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 5' LANGUAGE sql",
     );
     assert_eq!(
         schema.query(&format!("{SCHEMA} SELECT receipts_version()")),
-        ["4"]
+        ["5"]
     );
 }
 
 #[test]
 fn earlier_schema_on_the_path_hides_no_receipts() {
-    for tables in [SCHEMA, v0_1_5::SCHEMA, SCHEMA_0_1_6] {
+    for tables in [SCHEMA, v0_1_5::SCHEMA, SCHEMA_0_1_6, SCHEMA_0_1_7] {
         let schema = Schema::with_tables(Postgres::shared(), tables);
         let (name, session) = (&schema.name, schema.session());
         session.query(&format!("SELECT claim('a', 1); CREATE SCHEMA {name}_app; SET search_path = {name}_app, {name}")).unwrap();

@@ -29,6 +29,7 @@ mod rollout;
 mod schema;
 mod service;
 mod silent_server;
+mod stopped_group;
 mod test_kit;
 mod v0_1_5;
 

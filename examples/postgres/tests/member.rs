@@ -36,7 +36,7 @@ pub(crate) struct Options {
     pub(crate) events: String,
     pub(crate) is_transactional: bool,
     pub(crate) starts_at_end: bool,
-    pub(crate) waits_after_restore: bool,
+    pub(crate) continues_after_restore: bool,
 }
 
 pub(crate) struct Member {
@@ -128,8 +128,8 @@ async fn run() {
         &options.name,
         &options.events,
     );
-    if options.waits_after_restore {
-        _ = service.payments.receipts.clone().wait_after_restore();
+    if options.continues_after_restore {
+        _ = service.payments.receipts.clone().continue_after_restore();
     }
     let mut builder = database::configure(Keyway::connect(&options.brokers))
         .property("session.timeout.ms", "6000")

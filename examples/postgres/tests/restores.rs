@@ -1,19 +1,20 @@
 //! What counts as a restore, without restarting a server. `failover` has the real ones.
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use deadpool_postgres::Pool;
-use keyway::{Failure, TroubleKind};
+use keyway::{Engine, Failure, Outcome, TroubleKind};
 use keyway_examples::Cluster;
 use keyway_postgres::database::configure;
 use keyway_postgres::outbox;
+use keyway_receipts::deadpool_postgres_0_15::prune_forever;
 use keyway_receipts::{Executor, Receipts};
 use keyway_tests::postgres::Postgres;
 use keyway_tests::wait;
 
 use crate::TIMEOUT;
 use crate::handlers::{BALANCES, set_up, start};
-use crate::schema::{RUNTIME, Schema};
+use crate::schema::{RUNTIME, SCHEMA_0_1_7, Schema};
 
 /// Of each three prunes, loses one request and one response.
 struct Lossy(Pool, u32);
@@ -80,10 +81,7 @@ fn pay_and_prune(cluster: &Cluster, schema: &Schema<'_>, floors: i64) {
 fn ordinary_changes_are_no_restore() {
     let ((first, schema), recreated) = (set_up(), Cluster::in_process("payments", 1).unwrap());
     // What these remember outlasts each engine.
-    let (receipts, rebuild) = (
-        Receipts::new("n").wait_after_restore(),
-        Receipts::new("rebuild"),
-    );
+    let (receipts, rebuild) = (Receipts::new("n"), Receipts::new("rebuild"));
     with_member(&first, &schema, ("g", &receipts), |_| {
         (1..=2).for_each(|floor| pay_and_prune(&first, &schema, floor));
     });
@@ -103,13 +101,97 @@ fn ordinary_changes_are_no_restore() {
 }
 
 #[test]
-fn second_database_is_no_restore() {
+fn second_pruner_stops_the_engine() {
+    let ((cluster, schema), other) = (set_up(), Schema::create(Postgres::shared()));
+    let [pool, other_pool] = [&schema, &other].map(|it| it.pool(it.server.port()));
     let receipts = Receipts::new("n");
-    for (cluster, schema) in [set_up(), set_up()] {
-        with_member(&cluster, &schema, ("g", &receipts), |_| {
-            (1..=2).for_each(|floor| pay_and_prune(&cluster, &schema, floor));
-        });
-    }
+    let state = (pool.clone(), receipts.clone(), "events".into());
+    let engine = start(&cluster, "g", |it| {
+        it.async_batch_handler_with(state, outbox::book)
+    });
+    let result = RUNTIME.block_on(async {
+        let run = async {
+            cluster.produce_all([("a", "1")]).unwrap();
+            tokio::time::timeout(TIMEOUT, engine.finished())
+                .await
+                .unwrap()
+        };
+        tokio::select! {
+            biased;
+            never = prune_forever(&receipts, &pool, &engine) => match never {},
+            never = prune_forever(&receipts, &other_pool, &engine) => match never {},
+            result = run => result,
+        }
+    });
+    let error = result.unwrap_err().to_string();
+    assert!(
+        error.contains("`Receipts::new` for each database"),
+        "{error}"
+    );
+    assert!(schema.query(BALANCES).is_empty());
+}
+
+#[test]
+fn commuting_writes_go_on_after_a_restore() {
+    let ((cluster, schema), receipts) = (set_up(), Receipts::new("n").continue_after_restore());
+    with_member(&cluster, &schema, ("g", &receipts), |until_reported| {
+        pay_and_prune(&cluster, &schema, 1);
+        schema.query("UPDATE receipt_names SET history = 'another'");
+        until_reported(true);
+        cluster.produce_all([("a", "1")]).unwrap();
+        schema.until_count("balance FROM accounts", 2);
+    });
+}
+
+/// Starts a member with one payment. Returns the reason of its first failure, which must use no attempt.
+fn start_waiting(cluster: &Cluster, schema: &Schema<'_>, receipts: &Receipts) -> (Engine, String) {
+    let (sender, failures) = mpsc::channel();
+    let state = (
+        schema.pool(schema.server.port()),
+        receipts.clone(),
+        "events".into(),
+    );
+    let book = move |state, batch| {
+        let sender = sender.clone();
+        async move {
+            outbox::book(state, batch)
+                .await
+                .inspect_err(|it| _ = sender.send(it.clone()))
+        }
+    };
+    cluster.produce_all([("a", "1")]).unwrap();
+    let engine = start(cluster, "waiting", |it| {
+        it.async_batch_handler_with(state, book)
+    });
+    let failure = failures.recv_timeout(TIMEOUT).unwrap();
+    assert!(
+        matches!(failure.clone().into(), Outcome::Unavailable(_)),
+        "{failure:?}"
+    );
+    (engine, failure.reason().to_string())
+}
+
+#[test]
+fn records_wait_for_the_schemas_upgrade() {
+    let cluster = Cluster::in_process("payments", 1).unwrap();
+    let schema = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_7);
+    let (_engine, error) = start_waiting(&cluster, &schema, &Receipts::new("n"));
+    assert!(error.contains("run keyway_receipts::SCHEMA"), "{error}");
+    schema.query(keyway_receipts::SCHEMA);
+    schema.until_count("balance FROM accounts", 1);
+}
+
+/// The member has cached the newer schema's version, so it sends an operation that the older one lacks.
+#[test]
+fn claim_on_a_backup_from_before_the_upgrade_waits() {
+    let ((cluster, schema), receipts) = (set_up(), Receipts::new("n"));
+    with_member(&cluster, &schema, ("waiting", &receipts), |_| {
+        pay_and_prune(&cluster, &schema, 1)
+    });
+    let backup = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_7);
+    let other_topic = Cluster::in_process("payments", 1).unwrap();
+    let (_engine, error) = start_waiting(&other_topic, &backup, &receipts);
+    assert!(error.contains("run keyway_receipts::SCHEMA"), "{error}");
 }
 
 /// This imitates Amazon Aurora with a stock server.
@@ -131,7 +213,7 @@ fn restore_is_seen_without_wal_functions() {
     with_member(
         &cluster,
         &schema,
-        ("g", &Receipts::new("n").wait_after_restore()),
+        ("g", &Receipts::new("n")),
         |until_reported| {
             // The second time, the backup also lacks the first confirmation.
             for floors in [1..=3, 4..=5] {
@@ -199,5 +281,11 @@ fn range_newer_than_the_snapshot_is_not_lost() {
     for (age_millis, expected) in [(0, "{false}"), (3_600_000, "{true}")] {
         let check = format!("SELECT keyway_receipts('{{is_restored,n,a,0,5,0,{age_millis}}}')");
         assert_eq!(handler.query(&check).unwrap(), [expected]);
+    }
+    for (age_millis, expected) in [(0, "{new}"), (3_600_000, "{restored}")] {
+        let claim = format!(
+            "SELECT keyway_receipts('{{unless_restored,n,a,0,5,0,{age_millis},0,claim,b,7}}')"
+        );
+        assert_eq!(handler.query(&claim).unwrap(), [expected]);
     }
 }

@@ -59,7 +59,7 @@ fn unprivileged_role_keeps_the_old_schema() {
     );
     assert_eq!(schema.query(&start), ["2"]);
     schema.query(SCHEMA);
-    assert_eq!(schema.query(&start), ["3"]);
+    assert_eq!(schema.query(&start), ["4"]);
 }
 
 #[test]
@@ -199,6 +199,20 @@ fn upgrade_keeps_what_the_owner_has_changed() {
         ));
         assert_eq!(rows.unwrap(), ["{new}", "{[]}"], "{before}; {after}");
     }
+}
+
+#[test]
+fn upgrade_keeps_the_functions_settings() {
+    let schema = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_7);
+    let name = &schema.name;
+    schema.query(&format!(
+        "ALTER FUNCTION keyway_receipts(text[]) SECURITY DEFINER SET search_path = {name}, pg_temp SET work_mem = '1MB'"
+    ));
+    let settings = "SELECT concat(prosecdef, proconfig) FROM pg_proc WHERE oid = 'keyway_receipts(text[])'::regprocedure;
+                    SHOW search_path; SHOW work_mem";
+    let before = schema.query(settings);
+    assert_eq!(schema.query(&format!("{SCHEMA} {settings}")), before);
+    assert_eq!(schema.query("SELECT receipts_version()"), ["4"]);
 }
 
 #[test]

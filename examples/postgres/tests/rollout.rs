@@ -52,7 +52,7 @@ fn upgrade_and_rollback_under_load() {
     // The services have a fixed topic and group, so one rollout covers the upgrade from each release and the rollback to it.
     for program in [&new, &last, &new, &older] {
         let previous = std::mem::replace(&mut running, join(program, &mut ledger));
-        assert_eq!(ledger.schema.query("SELECT receipts_version()"), ["3"]);
+        assert_eq!(ledger.schema.query("SELECT receipts_version()"), ["4"]);
         assert_eq!(
             (
                 previous.logged("can't prune"),

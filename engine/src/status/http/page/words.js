@@ -218,7 +218,7 @@ const TROUBLES = {
   }),
   database_restored: () => ({
     title: "The database may have lost writes",
-    next: "New records are applied, or wait if you have chosen that. No receipt is pruned until you confirm.",
+    next: "Until you confirm, no receipt is pruned, and new records wait unless you have chosen otherwise.",
     advice: "Reset the group and confirm, or only confirm after a switchover without loss.",
   }),
   pruning_fails: () => ({
