@@ -264,3 +264,13 @@ fn replay_of_0_1_7_that_had_outputs_is_skipped() {
     until_completed(&engine, 2);
     assert_eq!(schema.query(BALANCES), ["unmarked=2"]);
 }
+
+// ---- 0.1.8 ----
+
+const SCHEMA_0_1_8: &str = include_str!("../../../compat/stored/0.1.8/postgres-schema.sql");
+
+/// 0.1.8 has other functions than 0.1.7, which write the same rows.
+#[test]
+fn receipts_of_0_1_8_return_their_outputs() {
+    assert_outputs_are_returned(SCHEMA_0_1_8, ROWS_0_1_7, TOPIC_ID_0_1_7);
+}
