@@ -14,13 +14,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [default, extended, upgrade, faults, packaging, legacy, brokers, storms, receipts, interop, simulations, policy, long, overlap, smoke, costs]
+        part: [default, extended, upgrade, faults, packaging, brokers, storms, receipts, interop, simulations, policy, long, overlap, smoke, costs]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
-          # `upgrade`, `legacy`, `policy` and `costs` build earlier releases from the history.
+          # Several parts build the last release from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/toolchains
@@ -29,7 +29,7 @@ jobs:
           key: ${{ matrix.part }}
           cache-directories: ~/.m2/repository
       # The cache keeps only what cargo has built, so these would be incomplete.
-      - run: rm -rf target/tools target/peers target/keyway-java
+      - run: rm -rf target/tools target/peers target/keyway-java target/released
       - run: ./check --install ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4

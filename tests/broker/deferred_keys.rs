@@ -6,11 +6,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use keyway::TroubleKind;
 use keyway_offsets::Progress;
 use keyway_tests::cluster::{Cluster, Produced, RESTARTABLE, Record};
-use keyway_tests::command::{Running, run_json};
-use keyway_tests::event_log::{EventLog, Kind};
+use keyway_tests::command::run_json;
 use keyway_tests::proxy::Proxy;
 use keyway_tests::world::{CLEAN, Member, MemberBuilder, Protocol, WAIT_TIMEOUT, World, progress};
-use keyway_tests::{count, released, wait};
+use keyway_tests::{count, wait};
 
 use crate::group::group;
 use crate::park::{plain_consumer, retry_topic};
@@ -330,36 +329,6 @@ fn plain_consumer_takes_over_without_loss() {
     let world = stopped_with_deferred_key();
     let values = plain_consumer(&world, &retry_topic(&world, &[]));
     assert_eq!(values, Vec::from_iter(0..RECORDS));
-}
-
-#[test]
-#[ignore = "legacy"]
-fn release_without_key_offsets_takes_over_without_loss() {
-    let world = stopped_with_deferred_key();
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let (events, records) = (folder.path().join("events"), RECORDS.to_string());
-    let arguments = [
-        &[
-            "run",
-            "--brokers",
-            world.cluster.bootstrap(),
-            "--group",
-            &world.group,
-        ][..],
-        &[
-            "--topic",
-            &world.topic,
-            "--handler",
-            "noop",
-            "--records",
-            &records,
-        ],
-        &["--events", events.to_str().expect("a UTF-8 path")],
-    ];
-    let member = Running::program(released::V0_1_1.keyway(), &arguments.concat());
-    assert!(member.join(WAIT_TIMEOUT).success());
-    assert_eq!(EventLog::read(&events).count(Kind::Done), RECORDS);
-    assert_eq!(world.committed()[0].offset, RECORDS as i64);
 }
 
 #[test]

@@ -1,17 +1,12 @@
-//! The failure ledger on a real broker: attempts across rebalances and restarts, and release 0.1.2.
+//! The failure ledger on a real broker: attempts across rebalances and restarts.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use keyway::Rider;
-use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
-use keyway_rider::Sections;
 use keyway_tests::command::Running;
-use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{count, http_service, released, wait};
+use keyway_tests::{count, http_service};
 
 use crate::park::retry_topic;
 
@@ -35,12 +30,6 @@ fn borrowed(arguments: &[String]) -> Vec<&str> {
 fn stop(member: Running) {
     member.signal("TERM");
     assert!(member.join(WAIT_TIMEOUT).success());
-}
-
-fn stored_rider(world: &World<'_>) -> Option<Rider> {
-    let commit = world.committed().pop()?;
-    let offset = Offset::new(commit.offset)?;
-    Some(keyway_rider::read(offset, &commit.metadata, DEFAULT_MAX_WINDOW).rider)
 }
 
 #[test]
@@ -89,57 +78,4 @@ fn attempts_and_retry_after_survive_restarts() {
     assert_eq!(*attempts.lock().expect("lock"), [1, 2, 3, 4, 5]);
     assert_eq!(locked.load(Relaxed), 1);
     assert_eq!(world.cluster.read(&dead).len(), 1);
-}
-
-/// Leaves a ledger and holes, and has 0.1.2 finish the partition. With an application's rider, it first turns the ledger off.
-fn assert_previous_release_takes_over(rider: Option<&'static [u8]>) {
-    const RECORDS: usize = 200;
-    let world = World::new(1);
-    world.fill(RECORDS, RECORDS);
-    world.fail(|_, offset| offset % 20 == 0);
-    let member = |name, has_ledger: bool| {
-        world.member(name).with(move |mut builder| {
-            if let Some(rider) = rider {
-                builder = builder.rider(|_| Some(rider.to_vec()));
-            }
-            let builder = builder.retry_delay(Duration::from_secs(3_600));
-            if has_ledger {
-                builder.remember_failures()
-            } else {
-                builder
-            }
-        })
-    };
-    let first = member("first", true).start();
-    world.until_finished(RECORDS - 10);
-    first.end();
-    let sections = stored_rider(&world).and_then(|rider| Sections::decode(rider.bytes()?));
-    assert!(sections.is_some_and(|sections| sections.ledger.is_some()));
-    if let Some(rider) = rider {
-        let second = member("second", false).start();
-        wait::until("the plain rider", WAIT_TIMEOUT, || {
-            stored_rider(&world).filter(|stored| stored.bytes() == Some(rider))
-        });
-        second.end();
-    }
-
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let events = folder.path().join("events");
-    let more = [
-        "--records=10",
-        "--handler=noop",
-        &format!("--events={}", events.display()),
-    ];
-    let arguments = run_arguments(&world, &more);
-    let member = Running::program(released::V0_1_2.keyway(), &borrowed(&arguments));
-    assert!(member.join(WAIT_TIMEOUT).success());
-    assert_eq!(EventLog::read(&events).count(Kind::Done), 10);
-    assert_eq!(world.committed()[0].offset, RECORDS as i64);
-}
-
-#[test]
-#[ignore = "legacy"]
-fn previous_release_takes_over_from_a_ledger() {
-    assert_previous_release_takes_over(None);
-    assert_previous_release_takes_over(Some(b"mine"));
 }

@@ -1,14 +1,12 @@
-//! Tenants on a real broker: the command, the group tools, and release 0.1.2.
+//! Tenants on a real broker: the command and the group tools.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use keyway::{KeySelector, Tenants};
 use keyway_tests::cluster::Record;
-use keyway_tests::command::Running;
-use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::world::{CLEAN, MemberBuilder, WAIT_TIMEOUT, World, progress};
-use keyway_tests::{count, http_service, released, wait};
+use keyway_tests::{count, http_service, wait};
 
 use crate::group::group;
 use crate::park::{plain_consumer, retry_topic};
@@ -126,25 +124,4 @@ fn complete_follows_the_order_of_a_lane() {
     world.until_committed(RECORDS - 1);
     assert_eq!(member.end().records, RECORDS as u64 / 3 - 1);
     assert_eq!(world.verify(&CLEAN).repeated, 0);
-}
-
-#[test]
-#[ignore = "legacy"]
-fn previous_release_takes_over_without_loss() {
-    let world = stopped_with_deferred_tenant();
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let events = folder.path().join("events");
-    let arguments = [
-        "run",
-        &format!("--brokers={}", world.cluster.bootstrap()),
-        &format!("--group={}", world.group),
-        &format!("--topic={}", world.topic),
-        &format!("--records={RECORDS}"),
-        &format!("--events={}", events.display()),
-        "--handler=noop",
-    ];
-    let member = Running::program(released::V0_1_2.keyway(), &arguments);
-    assert!(member.join(WAIT_TIMEOUT).success());
-    assert_eq!(EventLog::read(&events).count(Kind::Done), RECORDS);
-    assert_eq!(world.committed()[0].offset, RECORDS as i64);
 }

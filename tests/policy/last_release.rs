@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use keyway_tests::released::{self, Release};
+use keyway_tests::released;
 
 use crate::draw::Trouble;
 use crate::process::{run, run_with, seeds};
-use crate::scenario::{Interruption, Results, Scenario};
+use crate::scenario::{Results, Scenario};
 
 /// The scenarios of each kind of trouble.
 const SCENARIOS: u64 = 150;
@@ -60,51 +60,17 @@ impl Measure {
         }
     }
 
-    /// Returns by how much the new build is worse, beyond what is accepted.
-    fn excess(self, trouble: Trouble, pair: &Pair, old: &Release) -> f64 {
+    /// Returns by how much the new build is worse.
+    fn excess(self, pair: &Pair) -> f64 {
         let difference = self.of(&pair.new) - self.of(&pair.old);
         match self {
             // Giving up healthy records is no way to be fast.
             Self::Delay if pair.new.healthy_dead_letters < pair.old.healthy_dead_letters => 0.0,
             Self::Delay if difference.abs() < DELAY_CHANGE.start => 0.0,
             Self::Delay => difference.clamp(-DELAY_CHANGE.end, DELAY_CHANGE.end),
-            Self::HealthyDeadLetters if old.version() == "0.1.7" => {
-                difference - accepted_dead_letters(trouble, pair)
-            }
             Self::HealthyDeadLetters | Self::Stalls => difference,
         }
     }
-}
-
-/// Returns the healthy dead letters that a scenario may have on average beyond those of 0.1.7, in which bad records can stop a route
-/// for good. Against a later release, none are accepted.
-fn accepted_dead_letters(trouble: Trouble, pair: &Pair) -> f64 {
-    const PER_ASSIGNMENT: f64 = 3.0;
-    let Scenario {
-        member, service, ..
-    } = pair.scenario;
-    if member.breaker.is_none() && !member.has_tenants && !member.limits_dead_letters {
-        return 0.0;
-    }
-    let of_outage = match trouble {
-        Trouble::OutageBesideQuickFailures
-        | Trouble::OutageBesideBadRecords
-        | Trouble::GradualOutage
-        | Trouble::OutageAfterBriefOnes => 1.5,
-        Trouble::OutageAtStart => PER_ASSIGNMENT,
-        Trouble::BriefOutages => 0.25 * pair.old.healthy_dead_letters as f64,
-        _ => 0.0,
-    };
-    let Some((interruptions, outages)) = pair.scenario.interruptions.zip(service.outages) else {
-        return of_outage;
-    };
-    let times = (1..=interruptions.count).map(|number| interruptions.every * f64::from(number));
-    let during_outage = times.filter(|at| outages.failing_share(*at) > 0.0).count();
-    let new_members = match interruptions.kind {
-        Interruption::Restart => during_outage,
-        Interruption::Rebalance => during_outage.min(1),
-    };
-    of_outage + PER_ASSIGNMENT * new_members as f64
 }
 
 /// Returns the sum of the differences in standard deviations, if each were as likely to be negative as positive.
@@ -120,10 +86,10 @@ fn deviations(differences: impl Iterator<Item = f64>) -> f64 {
 }
 
 /// Prints the means, and returns what is worse.
-fn compare(trouble: Trouble, pairs: &[Pair], old: &Release) -> Vec<String> {
+fn compare(trouble: Trouble, pairs: &[Pair]) -> Vec<String> {
     let mut losses = Vec::new();
     for measure in Measure::ALL {
-        let excess = |pair: &Pair| measure.excess(trouble, pair, old);
+        let excess = |pair: &Pair| measure.excess(pair);
         for (group, is_in_group) in GROUPS {
             let pairs = pairs.iter().filter(|pair| is_in_group(&pair.scenario));
             let deviations = deviations(pairs.clone().map(excess));
@@ -152,16 +118,6 @@ fn compare(trouble: Trouble, pairs: &[Pair], old: &Release) -> Vec<String> {
     losses
 }
 
-/// Returns the release that stands in for the workspace, if `KEYWAY_POLICY_RELEASE` names one, and the release to compare with.
-fn releases() -> (Option<&'static Release>, &'static Release) {
-    let Ok(version) = std::env::var("KEYWAY_POLICY_RELEASE") else {
-        return (None, released::LAST);
-    };
-    let [previous, last] = released::RECENT;
-    assert_eq!(version, last.version(), "KEYWAY_POLICY_RELEASE");
-    (Some(last), previous)
-}
-
 // check: builds
 #[test]
 #[ignore = "policy"]
@@ -172,7 +128,7 @@ fn last_release_builds() {
 #[test]
 #[ignore = "policy"]
 fn no_worse_than_the_last_release() {
-    let (new, old) = releases();
+    let old_runner = released::LAST.policy_runner();
     let mut losses = Vec::new();
     let names = std::env::var("KEYWAY_POLICY_TROUBLE").unwrap_or_default();
     let is_selected = |it: &Trouble| {
@@ -182,16 +138,12 @@ fn no_worse_than_the_last_release() {
     };
     for trouble in Trouble::ALL.into_iter().filter(is_selected) {
         let scenarios = Vec::from_iter(seeds(0..SCENARIOS).map(|seed| trouble.draw(seed)));
-        let of_new = match new {
-            Some(release) => run_with(&release.policy_runner(), &scenarios),
-            None => run(&scenarios),
-        };
-        let results = of_new
+        let results = run(&scenarios)
             .into_iter()
-            .zip(run_with(&old.policy_runner(), &scenarios));
+            .zip(run_with(&old_runner, &scenarios));
         let pair = |(scenario, (new, old))| Pair { scenario, new, old };
         let pairs = Vec::from_iter(scenarios.into_iter().zip(results).map(pair));
-        losses.extend(compare(trouble, &pairs, old));
+        losses.extend(compare(trouble, &pairs));
     }
     assert!(losses.is_empty(), "{}", losses.join("\n"));
 }

@@ -86,14 +86,14 @@ fn profile_dir_of(program: &Path) -> &Path {
 }
 
 /// Returns cargo's target directory.
-pub(crate) fn target_dir() -> PathBuf {
+pub fn target_dir() -> PathBuf {
     let mut folder = profile_dir();
     folder.pop();
     folder
 }
 
 /// Returns `cargo build --workspace` with the profile and the target directory of the running test.
-pub(crate) fn cargo() -> Command {
+pub fn cargo() -> Command {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
         .args(["build", "--quiet", "--workspace"])

@@ -1,12 +1,11 @@
-//! The manual's service beside those of the last two releases, in one group and one database.
+//! The manual's service beside that of the last release, in one group and one database.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use keyway_tests::postgres::Postgres;
-use keyway_tests::released::{RECENT, Release};
-use keyway_tests::{command, wait};
+use keyway_tests::{command, released, wait};
 
 use crate::TIMEOUT;
 use crate::fixture::{ACCOUNTS, Ledger};
@@ -40,17 +39,15 @@ fn join(program: &Path, ledger: &mut Ledger<'_>) -> Member {
 fn upgrade_and_rollback_under_load() {
     let new = std::env::var_os("KEYWAY_SQLX_SERVICE")
         .map_or_else(|| command::example_path("sqlx_payments"), PathBuf::from);
-    let [older, last] = RECENT.map(Release::sqlx_payments);
+    let last = released::LAST.sqlx_payments();
     let handler = Handler {
         variant: Variant::Sqlx,
         is_batched: false,
     };
     let mut ledger = Ledger::named(Postgres::shared(), handler, "payments".into());
     ledger.schema = Schema::with_tables(Postgres::shared(), "");
-    let mut running = join(&older, &mut ledger);
-    assert_eq!(ledger.schema.query("SELECT receipts_version()"), ["2"]);
-    // The services have a fixed topic and group, so one rollout covers the upgrade from each release and the rollback to it.
-    for program in [&new, &last, &new, &older] {
+    let mut running = join(&last, &mut ledger);
+    for program in [&new, &last, &new] {
         let previous = std::mem::replace(&mut running, join(program, &mut ledger));
         assert_eq!(ledger.schema.query("SELECT receipts_version()"), ["4"]);
         assert_eq!(

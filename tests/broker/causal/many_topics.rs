@@ -170,9 +170,10 @@ impl<'c> Wide<'c> {
         self.stored().iter().map(|it| it.bytes).sum()
     }
 
-    /// Runs 0.1.5 until it has stored what a member with the rider state would.
-    fn run_0_1_5(&self) {
-        let handler = "exec:while read -r line; do case $line in *stuck*) echo retry;; *) echo ok;; esac; done";
+    /// Runs the last release until it has stored what a member with the rider state would.
+    fn run_last_release(&self) {
+        let handler = r#"exec:while read -r line; do case $line in
+            *stuck*) echo '{"offset":0,"outcome":"retry"}';; *) echo '{"offset":1,"outcome":"done"}';; esac; done"#;
         let (topics, rider) = (self.topics.join(","), "01".repeat(self.rider_bytes));
         let mut arguments = vec![
             "run",
@@ -191,7 +192,7 @@ impl<'c> Wide<'c> {
             handler,
         ]);
         arguments.extend(["--concurrency", "2", "--circuit", "off"]);
-        let old = command::Running::program(released::V0_1_5.keyway(), &arguments);
+        let old = command::Running::program(released::LAST.keyway(), &arguments);
         self.until_stored(self.total(), is_counted);
         old.signal("TERM");
         assert!(old.join(WAIT_TIMEOUT).success());
@@ -215,7 +216,7 @@ fn assert_upgrade_keeps_all(topics: usize, partitions: i32, listing_topics: usiz
     let cluster = Cluster::with(Config::default());
     let wide = Wide::new(&cluster, topics, partitions, 1);
     wide.post(&wide.topics);
-    wide.run_0_1_5();
+    wide.run_last_release();
     let released_bytes = wide.total_bytes();
     for mode in [
         crate::COMMIT_MODES[0],
@@ -224,8 +225,10 @@ fn assert_upgrade_keeps_all(topics: usize, partitions: i32, listing_topics: usiz
     ] {
         wide.assert_restart_keeps_all(mode);
         let ratio = wide.total_bytes() as f64 / released_bytes as f64;
-        println!("{topics} topics of {partitions}: commits are {ratio:.2} times those of 0.1.5");
-        assert!(ratio <= 2.0);
+        println!(
+            "{topics} topics of {partitions}: commits are {ratio:.2} times those of the last release"
+        );
+        assert!(ratio <= 1.25);
         let listing = wide
             .stored()
             .into_iter()

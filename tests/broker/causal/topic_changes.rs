@@ -619,24 +619,8 @@ fn member_without_causal_delivery_is_a_trouble() {
 }
 
 #[test]
-#[ignore = "legacy"]
-fn rollout_from_0_1_5_and_back_is_quiet() {
-    assert_rollout_is_quiet(&released::V0_1_5);
-}
-
-#[test]
 #[ignore = "upgrade"]
-fn rollout_from_0_1_6_and_back_is_quiet() {
-    assert_rollout_is_quiet(&released::V0_1_6);
-}
-
-#[test]
-#[ignore = "upgrade"]
-fn rollout_from_0_1_7_and_back_is_quiet() {
-    assert_rollout_is_quiet(&released::V0_1_7);
-}
-
-fn assert_rollout_is_quiet(release: &released::Release) {
+fn rollout_from_the_last_release_and_back_is_quiet() {
     in_each_mode(|group| {
         let (world, log) = (
             &group.forum.world,
@@ -662,7 +646,7 @@ fn assert_rollout_is_quiet(release: &released::Release) {
             .extend(matches!(group.mode, CommitMode::Transactional(_)).then_some("--exactly-once"));
         let start_old = || {
             command::Running::program_logged(
-                release.keyway(),
+                released::LAST.keyway(),
                 &arguments,
                 log.as_file().try_clone().expect("a file"),
             )

@@ -329,26 +329,10 @@ fn damaged_descriptor_counts_as_missing() {
     assert_eq!(fixture.text_after(concatenating_stage(), "y"), "xy");
 }
 
-#[test]
-#[ignore = "legacy"]
-fn rollout_from_0_1_5_and_back_keeps_totals() {
-    assert_rollout_keeps_totals(&released::V0_1_5, false);
-}
-
-#[test]
-#[ignore = "upgrade"]
-fn rollout_from_0_1_6_and_back_keeps_totals() {
-    assert_rollout_keeps_totals(&released::V0_1_6, true);
-}
-
-#[test]
-#[ignore = "upgrade"]
-fn rollout_from_0_1_7_and_back_keeps_totals() {
-    assert_rollout_keeps_totals(&released::V0_1_7, true);
-}
-
 /// Members of both releases run the fault suite's fold, alone and beside each other.
-fn assert_rollout_keeps_totals(release: &released::Release, writes_descriptors: bool) {
+#[test]
+#[ignore = "upgrade"]
+fn rollout_from_the_last_release_and_back_keeps_totals() {
     let (fixture, marks) = (Fixture::empty(), tempfile::tempdir().expect("a directory"));
     for topic in ["numbers", "sums", "dead"] {
         fixture.create(topic, 2, &[]);
@@ -361,7 +345,7 @@ fn assert_rollout_keeps_totals(release: &released::Release, writes_descriptors: 
         "protocol=cooperative".to_owned(),
     ];
     let (old, new) = (
-        release.fault_member(),
+        released::LAST.fault_member(),
         env!("CARGO_BIN_EXE_fault-member").into(),
     );
     let start = |program: &PathBuf| {
@@ -383,10 +367,6 @@ fn assert_rollout_keeps_totals(release: &released::Release, writes_descriptors: 
             let shares = Vec::from_iter(assignments.iter().map(|it| it.partitions.len()));
             (shares == vec![share; members.len()]).then_some(())
         });
-        let writers = members
-            .iter()
-            .filter(|it| writes_descriptors || **it == &new);
-        let described = share * writers.count();
         wait::until("the owners commit", WAIT_TIMEOUT, || {
             (rounds, sum) = (rounds + 1, sum.wrapping_mul(1_000_003).wrapping_add(2));
             fixture.cluster.produce(
@@ -405,7 +385,7 @@ fn assert_rollout_keeps_totals(release: &released::Release, writes_descriptors: 
             let commits = fixture
                 .cluster
                 .committed(&fixture.topic("sum"), &fixture.topic("numbers"));
-            (commits.iter().filter(|it| !it.metadata.is_empty()).count() == described).then_some(())
+            (commits.iter().filter(|it| !it.metadata.is_empty()).count() == 2).then_some(())
         });
     };
     let mut member = start(&old);

@@ -1,12 +1,11 @@
-//! Rolling restarts of ten members, half of them of an earlier release, are no gap in the group's assignment.
+//! Rolling restarts of ten members, half of them of the last release, are no gap in the group's assignment.
 
 use std::thread;
 use std::time::Duration;
 
 use keyway_tests::http_process::HttpProcess;
-use keyway_tests::released::{self, Release};
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{cluster, command, count, wait};
+use keyway_tests::{cluster, command, count, released, wait};
 
 const MEMBERS: usize = 10;
 const PARTITIONS: i32 = 10;
@@ -16,7 +15,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Group<'w> {
     world: &'w World<'w>,
-    release: &'w Release,
     /// The topic that only every third member subscribes to.
     second_topic: String,
     property: &'static str,
@@ -39,7 +37,7 @@ impl Group<'_> {
         }
         let program = match number % 2 {
             0 => command::keyway(),
-            _ => self.release.keyway(),
+            _ => released::LAST.keyway(),
         };
         HttpProcess::program(program, &Vec::from_iter(arguments.split(' ')))
     }
@@ -80,14 +78,13 @@ fn assert_no_trouble(member: &HttpProcess) {
     );
 }
 
-fn restart_all(release: &Release, property: &'static str, is_static: bool) {
+fn restart_all(property: &'static str, is_static: bool) {
     let world = &World::new(PARTITIONS);
     cluster::use_default_group_timeouts(&world.client(), &world.group);
     let second_topic = world.cluster.unique("second");
     world.cluster.create_topic(&second_topic, PARTITIONS, &[]);
     let group = Group {
         world,
-        release,
         second_topic,
         property,
         is_static,
@@ -109,23 +106,12 @@ fn restart_all(release: &Release, property: &'static str, is_static: bool) {
 #[test]
 #[ignore = "upgrade, large"]
 fn rolling_restarts_cause_no_repair() {
-    restart_under_each_protocol(released::LAST);
-}
-
-#[test]
-#[ignore = "legacy, large"]
-fn rolling_restarts_with_0_1_3_cause_no_repair() {
-    restart_under_each_protocol(&released::V0_1_3);
-}
-
-fn restart_under_each_protocol(release: &Release) {
     let cooperative = "partition.assignment.strategy=cooperative-sticky -X group.protocol=classic";
     thread::scope(|scope| {
-        scope.spawn(|| restart_all(release, cooperative, false));
-        scope.spawn(|| restart_all(release, cooperative, true));
+        scope.spawn(|| restart_all(cooperative, false));
+        scope.spawn(|| restart_all(cooperative, true));
         scope.spawn(|| {
             restart_all(
-                release,
                 "partition.assignment.strategy=range -X group.protocol=classic",
                 true,
             );
@@ -133,7 +119,6 @@ fn restart_under_each_protocol(release: &Release) {
         // A member that has missed a revocation keeps its partitions for this long: see `docs/brokers.md`.
         scope.spawn(|| {
             restart_all(
-                release,
                 "group.protocol=consumer -X max.poll.interval.ms=60000",
                 false,
             );

@@ -45,21 +45,10 @@ fn assert_backward_compatible(releases: &[&Release], describe: impl Fn(&Path) ->
     }
 }
 
-/// Returns the legacy releases from 0.1.2 on.
-fn legacy_releases() -> &'static [&'static Release] {
-    &released::LEGACY[1..]
-}
-
 #[test]
 #[ignore = "upgrade"]
 fn tools_keep_their_json_and_metrics() {
-    assert_tools_are_compatible(&released::RECENT);
-}
-
-#[test]
-#[ignore = "legacy"]
-fn tools_keep_their_legacy_json_and_metrics() {
-    assert_tools_are_compatible(legacy_releases());
+    assert_tools_are_compatible(&[&released::LAST]);
 }
 
 /// Uses its own cluster, since `group list` shows every group. The first release writes the commits and dead letters.
@@ -123,13 +112,7 @@ const TOKEN: &str = "a-token-only-for-this-test";
 #[test]
 #[ignore = "upgrade"]
 fn member_keeps_its_routes() {
-    assert_routes_are_compatible(&released::RECENT);
-}
-
-#[test]
-#[ignore = "legacy"]
-fn member_keeps_its_legacy_routes() {
-    assert_routes_are_compatible(legacy_releases());
+    assert_routes_are_compatible(&[&released::LAST]);
 }
 
 fn assert_routes_are_compatible(releases: &[&Release]) {

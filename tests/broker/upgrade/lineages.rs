@@ -1,4 +1,4 @@
-//! Takeovers between the current and an earlier release, in a group that writes lineages and in one that follows them. The
+//! Takeovers between the current and the last release, in a group that writes lineages and in one that follows them. The
 //! follower always has the other release than the writer.
 //!
 //! ```text
@@ -148,31 +148,9 @@ fn events_of(world: &World<'_>, log: &EventLog) -> EventLog {
 }
 
 #[test]
-#[ignore = "legacy"]
-fn release_0_1_4_shares_lineages() {
-    assert_takeovers_share_lineages(released::V0_1_4.keyway());
-}
-
-#[test]
-#[ignore = "legacy"]
-fn release_0_1_5_shares_lineages() {
-    assert_takeovers_share_lineages(released::V0_1_5.keyway());
-}
-
-#[test]
 #[ignore = "upgrade"]
-fn release_0_1_6_shares_lineages() {
-    assert_takeovers_share_lineages(released::V0_1_6.keyway());
-}
-
-#[test]
-#[ignore = "upgrade"]
-fn release_0_1_7_shares_lineages() {
-    assert_takeovers_share_lineages(released::V0_1_7.keyway());
-}
-
-fn assert_takeovers_share_lineages(previous: &Path) {
-    let current = command::keyway();
+fn takeovers_share_lineages() {
+    let (current, previous) = (command::keyway(), released::LAST.keyway());
     let mut saga = Saga::new();
     let stuck_orders = STUCK_KEY_HANDLER.replace("key-0", &format!("key-{STUCK_ORDER}"));
     let mut followed = 0;

@@ -1,4 +1,4 @@
-//! Upgrades and rollbacks between the current command and the real binaries of earlier releases.
+//! Upgrades and rollbacks between the current command and the real binaries of the last release.
 
 mod interface;
 // check: consumer-protocol
@@ -11,7 +11,6 @@ mod tenants;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use keyway::MapFormat;
 use keyway_tests::checker::{Evidence, Ordering, Rules, verify};
 use keyway_tests::cluster::{Produced, Received};
 use keyway_tests::command::{self, Running, run_json_with};
@@ -32,34 +31,20 @@ const PIPELINED: Rules = Rules {
 };
 
 /// A handler that fails every attempt for one key.
-const STUCK_KEY_HANDLER: &str = r#"exec:while read -r line; do case $line in
-    *'"key":"key-0"'*) echo retry;; *) echo ok;; esac; done"#;
+const STUCK_KEY_HANDLER: &str = r#"exec:while read -r line; do
+    case $line in *'"key":"key-0"'*) outcome=retry;; *) outcome=done;; esac
+    offset=${line#*'"offset":'}
+    echo "{\"offset\":${offset%%,*},\"outcome\":\"$outcome\"}"; done"#;
 
 /// `./check` runs this first, so that the binaries are built while cargo's lock is free.
 // check: builds
 #[test]
 #[ignore = "upgrade"]
-fn recent_releases_build() {
-    assert_commands_run(&released::RECENT);
-    for release in released::RECENT {
-        assert!(release.fault_member().exists());
-    }
-}
-
-// check: builds
-#[test]
-#[ignore = "legacy"]
-fn legacy_releases_build() {
-    assert_commands_run(&released::LEGACY);
-    assert!(released::V0_1_5.fault_member().exists());
-}
-
-fn assert_commands_run(releases: &[&released::Release]) {
+fn last_release_builds() {
     let decode = ["metadata", "decode", "--committed", "100", "bAAK5gMA"];
-    for release in releases {
-        let decoded = run_json_with(release.keyway(), &decode);
-        assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
-    }
+    let decoded = run_json_with(released::LAST.keyway(), &decode);
+    assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
+    assert!(released::LAST.fault_member().exists());
 }
 
 /// Returns the arguments of `keyway run` for the world's group, with default options and a rider.
@@ -141,38 +126,12 @@ fn started_offsets(log: &EventLog) -> BTreeSet<i64> {
         .collect()
 }
 
-// check: consumer-protocol
-#[test]
-#[ignore = "legacy"]
-fn rollback_and_upgrade_replay_nothing() {
-    // The two releases write different formats by default, so each must read the other's.
-    assert_takeovers_replay_nothing(released::V0_1_1.keyway(), MapFormat::Java);
-}
-
-// check: consumer-protocol
-#[test]
-#[ignore = "legacy"]
-fn release_0_1_5_replays_nothing() {
-    assert_takeovers_replay_nothing(released::V0_1_5.keyway(), MapFormat::Compact);
-}
-
+/// The last release takes over and hands back, with a stuck key and a rider.
 // check: consumer-protocol
 #[test]
 #[ignore = "upgrade"]
-fn release_0_1_6_replays_nothing() {
-    assert_takeovers_replay_nothing(released::V0_1_6.keyway(), MapFormat::Compact);
-}
-
-// check: consumer-protocol
-#[test]
-#[ignore = "upgrade"]
-fn release_0_1_7_replays_nothing() {
-    assert_takeovers_replay_nothing(released::V0_1_7.keyway(), MapFormat::Compact);
-}
-
-/// Lets a release take over and hand back, with a stuck key and a rider. `format` is its default.
-fn assert_takeovers_replay_nothing(previous: &Path, format: MapFormat) {
-    let current = command::keyway();
+fn takeovers_replay_nothing() {
+    let (current, previous) = (command::keyway(), released::LAST.keyway());
     let world = World::new(1);
     let folder = tempfile::tempdir().expect("a temporary directory");
     let is_stuck = |record: &Produced| record.offset % KEYS as i64 == 0;
@@ -189,12 +148,6 @@ fn assert_takeovers_replay_nothing(previous: &Path, format: MapFormat) {
         let expected = runnable.map(|record| record.offset).chain([0]).collect();
         assert_eq!(started_offsets(&log), expected, "{program:?}");
         logs.push(log);
-        let is_compact = !world.committed()[0].metadata.is_ascii();
-        assert_eq!(
-            is_compact,
-            program == current || format == MapFormat::Compact,
-            "{program:?}"
-        );
 
         let brokers = world.cluster.bootstrap();
         let inspect = [
@@ -255,9 +208,9 @@ fn assert_each_finished_once(world: &World<'_>, logs: Vec<EventLog>, rules: &Rul
 
 // check: consumer-protocol
 #[test]
-#[ignore = "legacy"]
-fn release_0_1_2_shares_deferred_keys() {
-    let (current, previous) = (command::keyway(), released::V0_1_2.keyway());
+#[ignore = "upgrade"]
+fn takeovers_share_deferred_keys() {
+    let (current, previous) = (command::keyway(), released::LAST.keyway());
     let world = World::new(1);
     let folder = tempfile::tempdir().expect("a temporary directory");
     let events = |step: usize| folder.path().join(step.to_string());

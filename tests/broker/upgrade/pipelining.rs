@@ -1,7 +1,6 @@
-//! Takeovers between the current and an earlier release, with pipelined outputs and a stuck key.
+//! Takeovers between the current and the last release, with pipelined outputs and a stuck key.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use keyway_tests::event_log::EventLog;
 use keyway_tests::proxy::{PRODUCE, Proxy};
@@ -14,31 +13,9 @@ use super::{
 };
 
 #[test]
-#[ignore = "legacy"]
-fn release_0_1_4_repeats_no_output() {
-    assert_takeovers_repeat_no_output(released::V0_1_4.keyway());
-}
-
-#[test]
-#[ignore = "legacy"]
-fn release_0_1_5_repeats_no_output() {
-    assert_takeovers_repeat_no_output(released::V0_1_5.keyway());
-}
-
-#[test]
 #[ignore = "upgrade"]
-fn release_0_1_6_repeats_no_output() {
-    assert_takeovers_repeat_no_output(released::V0_1_6.keyway());
-}
-
-#[test]
-#[ignore = "upgrade"]
-fn release_0_1_7_repeats_no_output() {
-    assert_takeovers_repeat_no_output(released::V0_1_7.keyway());
-}
-
-fn assert_takeovers_repeat_no_output(previous: &Path) {
-    let current = command::keyway();
+fn takeovers_repeat_no_output() {
+    let (current, previous) = (command::keyway(), released::LAST.keyway());
     let world = World::new(1);
     let (cluster, out) = (world.cluster, world.cluster.unique("out"));
     cluster.create_topic(&out, 1, &[]);

@@ -1,4 +1,4 @@
-//! Takeovers between the current and an earlier release, with a rider, a failure ledger and a deferred tenant.
+//! Takeovers between the current and the last release, with a rider, a failure ledger and a deferred tenant.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -93,42 +93,19 @@ fn first_attempt(log: &EventLog, offset: i64) -> Option<u32> {
 
 /// Runs a member until `wait` returns, and stops it.
 fn run(world: &World<'_>, program: &Path, handler: &str, wait: impl FnOnce()) -> EventLog {
-    let options = [&["--handler", handler][..], &OPTIONS].concat();
+    let mut options = [&["--handler", handler][..], &OPTIONS].concat();
+    options.extend(
+        handler
+            .starts_with("http")
+            .then_some("--content-type=text/plain"),
+    );
     run_until(program, &run_arguments(world, &options), |_| wait())
 }
 
 #[test]
-#[ignore = "legacy"]
-fn release_0_1_3_shares_rider_ledger_and_tenants() {
-    assert_takeovers_keep_state(released::V0_1_3.keyway());
-}
-
-#[test]
-#[ignore = "legacy"]
-fn release_0_1_4_shares_rider_ledger_and_tenants() {
-    assert_takeovers_keep_state(released::V0_1_4.keyway());
-}
-
-#[test]
-#[ignore = "legacy"]
-fn release_0_1_5_shares_rider_ledger_and_tenants() {
-    assert_takeovers_keep_state(released::V0_1_5.keyway());
-}
-
-#[test]
 #[ignore = "upgrade"]
-fn release_0_1_6_shares_rider_ledger_and_tenants() {
-    assert_takeovers_keep_state(released::V0_1_6.keyway());
-}
-
-#[test]
-#[ignore = "upgrade"]
-fn release_0_1_7_shares_rider_ledger_and_tenants() {
-    assert_takeovers_keep_state(released::V0_1_7.keyway());
-}
-
-fn assert_takeovers_keep_state(previous: &Path) {
-    let current = command::keyway();
+fn takeovers_share_rider_ledger_and_tenants() {
+    let (current, previous) = (command::keyway(), released::LAST.keyway());
     let world = World::new(1);
     let url = http_service::start(|request| {
         if request.body.contains("bad") {
