@@ -320,7 +320,7 @@ fn json_output_error_names_topic() {
     );
 }
 
-/// Checks that closures without type annotations compile, like those of `compat/`. Compiling is the test.
+/// Checks that closures without type annotations compile. Compiling is the test.
 #[test]
 fn handlers_need_no_type_annotations() {
     let routes = [

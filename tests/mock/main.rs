@@ -46,6 +46,7 @@ mod shutdown;
 mod stalled_threads;
 mod status;
 mod stop_timeliness;
+mod stored;
 mod takeover;
 mod transactions;
 mod two_engines;

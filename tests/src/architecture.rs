@@ -352,17 +352,11 @@ fn words(tokens: impl IntoIterator<Item = TokenTree>) -> Vec<String> {
 }
 
 #[test]
-fn released_items_are_linted_and_driven() {
+fn released_items_are_linted() {
     let lints = include_str!("../../clippy.toml");
-    let driver = sources_below("compat/src/bin/core_driver", str::to_owned);
-    let driver = words(driver.into_iter().flat_map(|source| source.tokens));
     for name in released_names(&["pub", "fn"]) {
         let path = format!("\"keyway_core::Core::{name}\"");
         assert!(lints.contains(&path), "add {path} to clippy.toml");
-        assert!(
-            driver.contains(&name),
-            "call `{name}` in a driver in compat/"
-        );
     }
     for name in [["pub", "struct"], ["pub", "enum"]]
         .map(|kind| released_names(&kind))

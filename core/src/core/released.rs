@@ -1,5 +1,5 @@
 //! What exists only for programs that were written against a release. Neither the engine nor a simulator uses it:
-//! `clippy.toml` forbids that. `compat/src/bin/core_driver` runs every method.
+//! `clippy.toml` forbids that.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
