@@ -1,20 +1,25 @@
 //! Upgrades and rollbacks between the current command and the real binaries of the last release.
 
+mod breaks;
 mod interface;
 // check: consumer-protocol
 mod lineages;
 // check: consumer-protocol
 mod pipelining;
+// check: builds
+mod rust_code;
 // check: consumer-protocol
 mod tenants;
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 
 use keyway_tests::checker::{Evidence, Ordering, Rules, verify};
 use keyway_tests::cluster::{Produced, Received};
 use keyway_tests::command::{self, Running, run_json_with};
 use keyway_tests::event_log::{EventLog, Kind};
+use keyway_tests::released::files_below;
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World, progress};
 use keyway_tests::{count, released, wait};
 
@@ -252,4 +257,27 @@ fn takeovers_share_deferred_keys() {
     }
 
     assert_only_stuck_records_remain(&world, previous, logs, &events(3));
+}
+
+fn read(file: &Path) -> String {
+    fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+}
+
+/// A release's stored bytes are evidence, so a failing test must not be fixed by changing them.
+#[test]
+#[ignore = "upgrade"]
+fn stored_files_are_unchanged() {
+    let tree = released::LAST.tree();
+    let files = files_below(&tree.join("compat/stored"));
+    assert!(!files.is_empty());
+    for file in files {
+        let name = file.strip_prefix(&tree).expect("a file of the release");
+        // If a file is missing, the test that opens it fails.
+        if let Ok(today) = fs::read(released::workspace().join(name)) {
+            assert!(
+                today == fs::read(&file).expect("a file"),
+                "{name:?} has changed"
+            );
+        }
+    }
 }
