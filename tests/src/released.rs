@@ -102,6 +102,11 @@ impl Release {
         self.todays_program("tests", "tests/policy/runner", "policy-runner")
     }
 
+    /// Returns the path of today's `rollout_member`, built against the release.
+    pub fn rollout_member(&self) -> PathBuf {
+        self.todays_program("examples/postgres", "compat/member", "rollout-member")
+    }
+
     /// Builds the program in a folder of today's workspace as a part of the release's `package`.
     fn todays_program(&self, package: &str, folder: &str, name: &str) -> PathBuf {
         let folder = workspace().join(folder);

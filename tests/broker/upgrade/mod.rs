@@ -6,6 +6,8 @@ mod interface;
 mod lineages;
 // check: consumer-protocol
 mod pipelining;
+// check: consumer-protocol
+mod rollout;
 // check: builds
 mod rust_code;
 // check: consumer-protocol
@@ -50,6 +52,7 @@ fn last_release_builds() {
     let decoded = run_json_with(released::LAST.keyway(), &decode);
     assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
     assert!(released::LAST.fault_member().exists());
+    assert!(released::LAST.rollout_member().exists());
 }
 
 /// Returns the arguments of `keyway run` for the world's group, with default options and a rider.
