@@ -104,26 +104,6 @@ pub(crate) struct Outages {
     pub(crate) response: Response,
 }
 
-impl Outages {
-    /// Returns the share of the calls that fail at this time.
-    pub(crate) fn failing_share(&self, now: f64) -> f64 {
-        let share = |number: u32| {
-            let is_last = number == self.count;
-            let length = if is_last {
-                self.length_of_last
-            } else {
-                self.length
-            };
-            match now - self.first_at - self.every * f64::from(number - 1) {
-                since if (0.0..length).contains(&since) => 1.0,
-                since if (-self.ramp..0.0).contains(&since) => 1.0 + since / self.ramp,
-                _ => 0.0,
-            }
-        };
-        (1..=self.count).map(share).fold(0.0, f64::max)
-    }
-}
-
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct Member {
     pub(crate) concurrency: u32,
