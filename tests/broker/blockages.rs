@@ -7,7 +7,7 @@ use keyway_tests::command::keyway;
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::random::Random;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{count, http_service, released};
+use keyway_tests::{count, http_service};
 
 const KEYS: usize = 30;
 
@@ -82,10 +82,4 @@ fn backlog_ends_in_one_run() {
 #[ignore = "brokers"]
 fn backlog_ends_across_a_restart() {
     assert_ends(6_000, Some(keyway()));
-}
-
-#[test]
-#[ignore = "upgrade"]
-fn backlog_ends_after_the_last_release() {
-    assert_ends(1_500, Some(released::LAST.keyway()));
 }
