@@ -69,6 +69,16 @@ fn assert_contains(found: &Value, expected: &Value, path: &str) {
 
 // ---- command lines ----
 
+/// Returns true if the line has each word of a flag that `compat/breaks.md` lists.
+fn has_accepted_break(line: &str) -> bool {
+    let rows = include_str!("../../compat/breaks.md").lines();
+    let mut flags = rows.filter_map(|row| row.strip_prefix("| flag | `")?.split('`').next());
+    flags.any(|flag| {
+        flag.split(' ')
+            .all(|word| line.split(' ').any(|it| it == word))
+    })
+}
+
 /// Options are parsed in order, so a trailing `--help` takes effect only if all options before it are known and valid.
 #[test]
 fn old_command_lines_parse() {
@@ -94,7 +104,7 @@ fn old_command_lines_parse() {
         .iter()
         .fold(lines, |lines, named| lines.replace(named, &address));
     assert!(!lines.contains("localhost"), "{lines}");
-    for line in lines.lines() {
+    for line in lines.lines().filter(|line| !has_accepted_break(line)) {
         let output = help(line);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(0), "{line}: {stderr}");

@@ -271,7 +271,9 @@ fn read(file: &Path) -> String {
 #[ignore = "upgrade"]
 fn stored_files_are_unchanged() {
     let tree = released::LAST.tree();
-    let files = files_below(&tree.join("compat/stored"));
+    let mut files = files_below(&tree.join("compat/stored"));
+    // Command lines are no stored data.
+    files.retain(|file| file.extension().is_none_or(|it| it != "txt"));
     assert!(!files.is_empty());
     for file in files {
         let name = file.strip_prefix(&tree).expect("a file of the release");
