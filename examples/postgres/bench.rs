@@ -1,5 +1,5 @@
-//! Measures what receipts cost, with and without stored outputs. The peers are those of release 0.1.5, the same handler
-//! without them, and a loop that stores each partition's offset.
+//! Measures what receipts cost, with and without stored outputs. The peers are the same handler without them, and a loop
+//! that stores each partition's offset.
 //!
 //! `cargo run --release -p keyway-postgres --example receipts_bench [-- --rounds N --single-rounds N --records N]`
 //!
@@ -8,8 +8,6 @@
 
 #![allow(clippy::unwrap_used)]
 
-#[path = "tests/copied_adapter.rs"]
-mod copied_adapter;
 #[path = "sqlx/payments.rs"]
 mod payments;
 #[path = "tests/plain.rs"]
@@ -22,8 +20,6 @@ mod proxy;
 mod schema;
 #[path = "tests/service.rs"]
 mod service;
-#[path = "tests/v0_1_5.rs"]
-mod v0_1_5;
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -58,9 +54,8 @@ const WINDOW: Duration = Duration::from_secs(2);
 static BOOKED: AtomicU64 = AtomicU64::new(0);
 
 /// Each contender's name in the results, and its handler. The loop has none.
-const CONTENDERS: [(&str, Option<Variant>); 5] = [
+const CONTENDERS: [(&str, Option<Variant>); 4] = [
     ("receipts", Some(Variant::Ledger)),
-    ("released", Some(Variant::Released)),
     ("outbox", Some(Variant::Outbox)),
     ("plain", Some(Variant::Plain)),
     ("loop", None),
@@ -204,10 +199,7 @@ fn main() {
         for _ in 0..rounds {
             results.rotate_left(1);
             for ((contender, variant), totals) in &mut results {
-                let schema = match variant {
-                    Some(Variant::Released) => Schema::with_tables(&server, v0_1_5::SCHEMA),
-                    _ => Schema::create(&server),
-                };
+                let schema = Schema::create(&server);
                 let run = Run {
                     cluster,
                     topic: topic.clone(),

@@ -59,10 +59,7 @@ impl<'s> Ledger<'s> {
         let cluster = Cluster::start();
         cluster.create_topic(&name, PARTITIONS, &[]);
         let events = format!("{name}.booked");
-        if matches!(
-            handler.variant,
-            Variant::Outbox | Variant::Sqlx | Variant::Copied
-        ) {
+        if matches!(handler.variant, Variant::Outbox | Variant::Sqlx) {
             cluster.create_topic(&events, 1, &[]);
         }
         Self {

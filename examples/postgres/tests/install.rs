@@ -1,21 +1,16 @@
 //! Installing the schema, and upgrading those of earlier releases.
 
-use std::collections::BTreeMap;
 use std::thread;
 
 use keyway_receipts::SCHEMA;
 use keyway_tests::postgres::Postgres;
 
-use crate::fixture::{Ledger, for_each_handler};
-use crate::proxy::COMMIT_RESPONSE;
-use crate::schema::{SCHEMA_0_1_6, SCHEMA_0_1_7, Schema};
-use crate::service::Variant;
-use crate::v0_1_5;
+use crate::schema::{SCHEMA_0_1_5, SCHEMA_0_1_6, SCHEMA_0_1_7, Schema};
 
 #[test]
 fn members_install_at_once() {
     for level in ["read committed", "serializable"] {
-        for tables in ["", v0_1_5::SCHEMA, SCHEMA_0_1_6, SCHEMA_0_1_7] {
+        for tables in ["", SCHEMA_0_1_5, SCHEMA_0_1_6, SCHEMA_0_1_7] {
             let schema = Schema::with_tables(Postgres::shared(), tables);
             thread::scope(|scope| {
                 for session in [(); 4].map(|()| schema.session()) {
@@ -47,7 +42,7 @@ fn newer_schema_stays() {
 
 #[test]
 fn earlier_schema_on_the_path_hides_no_receipts() {
-    for tables in [SCHEMA, v0_1_5::SCHEMA, SCHEMA_0_1_6, SCHEMA_0_1_7] {
+    for tables in [SCHEMA, SCHEMA_0_1_5, SCHEMA_0_1_6, SCHEMA_0_1_7] {
         let schema = Schema::with_tables(Postgres::shared(), tables);
         let (name, session) = (&schema.name, schema.session());
         session.query(&format!("SELECT claim('a', 1); CREATE SCHEMA {name}_app; SET search_path = {name}_app, {name}")).unwrap();
@@ -58,7 +53,7 @@ fn earlier_schema_on_the_path_hides_no_receipts() {
 
 #[test]
 fn upgrade_by_another_role_keeps_access() {
-    let schema = Schema::with_tables(Postgres::shared(), v0_1_5::SCHEMA);
+    let schema = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_5);
     let name = &schema.name;
     schema.query(&format!(
         "CREATE ROLE {name}; GRANT USAGE ON SCHEMA {name} TO {name}; GRANT ALL ON receipts, floors TO {name};
@@ -68,42 +63,6 @@ fn upgrade_by_another_role_keeps_access() {
         schema.query("SELECT claim('a', 4) UNION ALL SELECT claim('a', 5)"),
         ["f", "t"]
     );
-}
-
-/// The old member keeps its connections and prepared statements through the upgrade.
-#[test]
-#[ignore = "faults"]
-fn rolling_upgrade_and_back() {
-    for_each_handler(&[Variant::Released], |handler| {
-        let mut ledger = Ledger::new(Postgres::shared(), handler);
-        ledger.schema = Schema::with_tables(Postgres::shared(), v0_1_5::SCHEMA);
-        let old = ledger.member();
-        ledger.pay();
-        ledger
-            .schema
-            .until_count("sum(floor) FROM floors", ledger.payments);
-        let response = old.proxy.hold(COMMIT_RESPONSE, || ledger.pay());
-        ledger.schema.query(SCHEMA);
-        response.forward();
-        ledger.pay();
-        ledger.until_pruned();
-        assert_eq!(
-            (old.logged("failed: "), old.logged("can't prune")),
-            (None, None)
-        );
-
-        let mut member = old;
-        for variant in [Variant::Ledger, Variant::Released] {
-            let _response = member.proxy.hold(COMMIT_RESPONSE, || ledger.pay());
-            member.process.kill();
-            member = ledger.member_with(|options| options.handler.variant = variant);
-            ledger.until_pruned();
-        }
-        member.stop();
-        ledger.reset([0, 0]);
-        ledger.finish(ledger.member_with(|options| options.handler.variant = Variant::Ledger));
-        assert_eq!(ledger.errors(), BTreeMap::new());
-    });
 }
 
 #[test]

@@ -5,7 +5,6 @@
 #[path = "../sqlx/payments.rs"]
 mod payments;
 
-mod copied_adapter;
 mod failover;
 mod faults;
 mod fixture;
@@ -31,6 +30,5 @@ mod service;
 mod silent_server;
 mod stopped_group;
 mod test_kit;
-mod v0_1_5;
 
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(180);

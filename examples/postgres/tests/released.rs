@@ -18,8 +18,7 @@ use serde_json::Value;
 
 use crate::TIMEOUT;
 use crate::handlers::{BALANCES, set_up, start, until_completed};
-use crate::schema::{RUNTIME, SCHEMA_0_1_6, SCHEMA_0_1_7, Schema};
-use crate::v0_1_5::SCHEMA;
+use crate::schema::{RUNTIME, SCHEMA_0_1_5, SCHEMA_0_1_6, SCHEMA_0_1_7, Schema};
 
 const ROWS: &str = include_str!("../../../compat/stored/0.1.5/postgres-rows.sql");
 
@@ -37,7 +36,7 @@ fn receipts_of_0_1_5_prevent_duplicates() {
         cluster.produce_all([("b", "16")]).unwrap();
         // Not with `Display`, whose format is under test.
         let topic_id = u128::from_be_bytes(cluster.topic_id().unwrap().bytes());
-        let schema = Schema::with_tables(Postgres::shared(), SCHEMA);
+        let schema = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_5);
         schema.query(&ROWS.replace(TOPIC_ID, &format!("{topic_id:032x}")));
 
         let (pool, receipts) = (schema.pool(schema.server.port()), Receipts::new("ledger"));

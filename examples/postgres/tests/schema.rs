@@ -13,6 +13,8 @@ use tokio_postgres::{Client, Error, NoTls, SimpleQueryMessage};
 
 use crate::TIMEOUT;
 
+pub(crate) const SCHEMA_0_1_5: &str =
+    include_str!("../../../compat/stored/0.1.5/postgres-schema.sql");
 pub(crate) const SCHEMA_0_1_6: &str =
     include_str!("../../../compat/stored/0.1.6/postgres-schema.sql");
 pub(crate) const SCHEMA_0_1_7: &str =

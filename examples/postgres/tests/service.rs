@@ -10,28 +10,24 @@ use keyway_receipts::{deadpool_postgres_0_15, sqlx_0_9};
 use serde::{Deserialize, Serialize};
 
 use crate::payments::{self, Payments};
-use crate::{copied_adapter, plain, v0_1_5};
+use crate::plain;
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Variant {
     /// Without receipts.
     Plain,
-    /// With those of release 0.1.5.
-    Released,
     Ledger,
     /// With stored events.
     Outbox,
     /// The same with sqlx.
     Sqlx,
-    /// The same with the adapter that users of 0.1.6 have copied, for single records.
-    Copied,
 }
 
 pub(crate) struct Service {
     variant: Variant,
     pool: Pool,
     ledger: receipts::Receipts,
-    released: v0_1_5::Receipts,
+    name: String,
     pub(crate) payments: Payments,
 }
 
@@ -42,12 +38,9 @@ impl Service {
             variant,
             pool: database::pool(url.parse().unwrap()).unwrap(),
             ledger: receipts::Receipts::new(name),
-            released: v0_1_5::Receipts::new(name),
+            name: name.to_owned(),
             payments: Payments {
-                pool: match variant {
-                    Variant::Copied => copied_adapter::pool(url, 32).unwrap(),
-                    _ => sqlx_0_9::pool(url, 32).unwrap(),
-                },
+                pool: sqlx_0_9::pool(url, 32).unwrap(),
                 receipts: keyway_receipts::Receipts::new(name),
                 events: events.into(),
             },
@@ -89,14 +82,10 @@ impl Service {
         let done = |()| vec![Outcome::Done; count];
         match self.variant {
             Variant::Plain => plain::book(pool, batch).await.map(done),
-            Variant::Released => v0_1_5::book((pool, self.released.clone()), batch)
-                .await
-                .map(done),
             Variant::Ledger => ledger::book((pool, self.ledger.clone()), batch)
                 .await
                 .map(done),
             Variant::Outbox => outbox::book((pool, app.receipts, app.events), batch).await,
-            Variant::Copied => Ok(vec![copied_adapter::book(app, batch.remove(0)).await?]),
             Variant::Sqlx if is_batched => payments::book_batch(app, batch).await,
             Variant::Sqlx => Ok(vec![payments::book(app, batch.remove(0)).await?]),
         }
@@ -105,18 +94,12 @@ impl Service {
     pub(crate) async fn prune_forever(&self, engine: &Engine) -> Infallible {
         let (pool, app) = (&self.pool, &self.payments);
         match self.variant {
-            // Without receipts, only this pruner's floors follow the commits.
-            Variant::Plain | Variant::Released => self.released.prune_forever(pool, engine).await,
+            Variant::Plain => plain::raise_floors(&self.name, pool, engine).await,
             Variant::Ledger => self.ledger.prune_forever(pool, engine).await,
             Variant::Outbox => {
                 deadpool_postgres_0_15::prune_forever(&app.receipts, pool, engine).await
             }
             Variant::Sqlx => sqlx_0_9::prune_forever(&app.receipts, &app.pool, engine).await,
-            Variant::Copied => {
-                app.receipts
-                    .prune_forever(copied_adapter::Sqlx(&app.pool), engine)
-                    .await
-            }
         }
     }
 }
