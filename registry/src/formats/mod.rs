@@ -25,7 +25,6 @@ pub struct Schema {
     trailing_warning: Once,
     union_warning: Once,
     framing_warning: Once,
-    precision_warning: Once,
 }
 
 /// A key or value as JSON, from [`Registry::decode`](crate::Registry::decode).
@@ -122,7 +121,6 @@ impl Schema {
             trailing_warning: Once::new(),
             union_warning: Once::new(),
             framing_warning: Once::new(),
-            precision_warning: Once::new(),
         })
     }
 

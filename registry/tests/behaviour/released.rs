@@ -210,7 +210,6 @@ fn decimals() {
     assert_both(decimal(9, 0), &[2, 7], 7_i64);
     assert_both(json!(["null", decimal(9, 0)]), &[2, 2, 7], Some(7_u128));
     assert_writes(decimal(9, 2), &[2, 100], 1);
-    assert_writes(decimal(9, 1), &[2, 13], "1.25");
     let mut in_fixed = decimal(6, 1);
     (in_fixed["type"], in_fixed["name"], in_fixed["size"]) = (json!("fixed"), json!("F"), json!(3));
     assert_both(in_fixed, &[0xff, 0xff, 0xf1], "-1.5".to_owned());

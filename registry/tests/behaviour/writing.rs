@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::avro::{decimal, record};
 use crate::released::{assert_both, assert_reads, assert_writes};
 use crate::server::Server;
-use crate::{framed, to_json, warnings};
+use crate::{framed, to_json};
 
 fn with_default(kind: Value, default: Value) -> Value {
     json!({"type": "record", "name": "R", "fields": [{"name": "v", "type": kind, "default": default}]})
@@ -160,25 +160,33 @@ fn fixed_uuid_is_text() {
 }
 
 #[test]
-fn excess_precision_warns_once() {
-    for (id, text, expected) in [
-        (121, "-99.99", 0),
-        (122, "0.001", 0),
-        (123, "-100", 1),
-        (124, "99.995", 1),
-    ] {
-        let schema = record("R", &[("v", decimal(4, 2))]);
-        let registry = Server::start().register(id, "AVRO", schema, &[]).client();
-        let codec = registry.avro().subject(format!("s{id}"));
-        for _ in 0..2 {
-            codec.encode(&json!({"v": text})).unwrap();
+fn decimal_must_fit_scale_and_precision() {
+    let fixed = json!({"type": "fixed", "name": "F", "size": 4, "logicalType": "decimal", "precision": 4, "scale": 2});
+    for kind in [decimal(4, 2), json!(["null", decimal(4, 2)]), fixed] {
+        let schema = record("R", &[("v", kind)]);
+        for (number, limit) in [
+            (json!("0.001"), "scale of 2"),
+            (json!("-1.255"), "scale of 2"),
+            (json!("99.995"), "scale of 2"),
+            (json!(0.1 + 0.2), "scale of 2"),
+            (json!("-100"), "precision 4"),
+            (json!(100), "precision 4"),
+        ] {
+            let error = error_of(&schema, &json!({"v": number}));
+            assert!(error.contains("v: ") && error.contains(limit), "{error}");
+            assert!(
+                !error.contains(number.to_string().trim_matches('"')),
+                "{error}"
+            );
         }
-        let logged = warnings::with(&format!("schema_id={id};"));
-        assert_eq!(logged.len(), expected, "{text}");
-        assert!(
-            logged
-                .iter()
-                .all(|line| line.contains("precision=4;") && !line.contains(text))
-        );
     }
+}
+
+#[test]
+fn decimal_at_its_limits_is_written() {
+    let schema = || record("R", &[("v", decimal(4, 2))]);
+    assert_writes(schema(), &[4, 0xd8, 0xf1], json!({"v": "-99.99"}));
+    assert_writes(schema(), &[2, 125], json!({"v": "1.250000"}));
+    assert_writes(schema(), &[2, 0], json!({"v": "0.00000"}));
+    assert_writes(schema(), &[2, 10], json!({"v": 0.1}));
 }

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use bigdecimal::BigDecimal;
 use bigdecimal::num_bigint::BigInt;
-use bigdecimal::{BigDecimal, RoundingMode};
 
 /// The max number of digits of a decimal that is written, on either side of its point. PostgreSQL has up to 131,072.
 const MAX_DIGITS: u64 = 1 << 17;
@@ -67,19 +67,21 @@ pub(super) struct Parsed {
     pub(super) scale: i64,
     /// The number of digits of `unscaled`.
     pub(super) precision: u64,
+    /// False if the scale has dropped digits other than zero.
+    pub(super) is_exact: bool,
 }
 
-/// Parses a number. To a given `scale` it rounds half away from zero.
+/// Parses a number, at the given `scale` or else at its own.
 pub(super) fn parse(text: &str, scale: Option<u32>) -> Option<Parsed> {
     let is_bounded = |digits: i64| digits.unsigned_abs() <= MAX_DIGITS;
     let text = Some(text).filter(|text| text.len() as u64 <= 2 * MAX_DIGITS)?;
     let number: BigDecimal = text.parse().ok()?;
     let own_scale = number.fractional_digit_count();
     let scale = scale.map_or(own_scale.max(0), i64::from);
-    let scaled = (is_bounded(own_scale) && is_bounded(scale))
-        .then(|| number.with_scale_round(scale, RoundingMode::HalfUp))?;
+    let scaled = (is_bounded(own_scale) && is_bounded(scale)).then(|| number.with_scale(scale))?;
     Some(Parsed {
         precision: scaled.digits(),
+        is_exact: scaled == number,
         unscaled: scaled.into_bigint_and_exponent().0.to_signed_bytes_be(),
         scale,
     })

@@ -162,18 +162,7 @@ impl<T: Serialize> Writes<T> for Avro {
     ) -> Result<(), Reason> {
         let types = types_of(schema)?;
         let root = framing::root(schema, types, id, options);
-        let exceeded = ser::write(types, root, value, output)
-            .map_err(|error| format!("the value doesn't fit the subject's schema: {error}"))?;
-        if let Some(precision) = exceeded {
-            schema.precision_warning.call_once(|| {
-                tracing::warn!(
-                    schema_id = %id,
-                    precision,
-                    runbook = crate::RUNBOOK_SETTINGS,
-                    "a decimal was written with more digits than its precision, and other consumers may reject it: check the value, or raise the schema's precision"
-                );
-            });
-        }
-        Ok(())
+        ser::write(types, root, value, output)
+            .map_err(|error| format!("the value doesn't fit the subject's schema: {error}").into())
     }
 }

@@ -11,35 +11,27 @@ use crate::uuid;
 /// Why a value doesn't fit. It names only fields and types of the schema.
 type Mismatch = String;
 
-/// Returns the precision of a decimal type, if a number that was written exceeds it.
 pub(super) fn write(
     types: &Types,
     root: &Type,
     value: &impl Serialize,
     output: &mut Vec<u8>,
-) -> Result<Option<u32>, Mismatch> {
+) -> Result<(), Mismatch> {
     let captured = serde_content::Serializer::new()
         .human_readable()
         .serialize(value);
     let captured = captured.map_err(|_| "its `Serialize` implementation failed")?;
-    let mut writer = Writer::new(types, output);
-    writer.value(root, Content::of(&captured))?;
-    Ok(writer.exceeded_precision)
+    Writer::new(types, output).value(root, Content::of(&captured))
 }
 
 pub(super) struct Writer<'w> {
     pub(super) types: &'w Types,
     pub(super) output: &'w mut Vec<u8>,
-    exceeded_precision: Option<u32>,
 }
 
 impl<'w> Writer<'w> {
     fn new(types: &'w Types, output: &'w mut Vec<u8>) -> Self {
-        Self {
-            types,
-            output,
-            exceeded_precision: None,
-        }
+        Self { types, output }
     }
 
     fn value(&mut self, kind: &Type, content: Content<'_>) -> Result<(), Mismatch> {
@@ -62,6 +54,26 @@ impl<'w> Writer<'w> {
                     writer.value(&Type::String("String"), key)?;
                     writer.value(types.get(*values), value)
                 })
+            }
+            (
+                Type::Decimal {
+                    length,
+                    precision,
+                    scale,
+                },
+                content,
+            ) => {
+                let number = content
+                    .number_text()
+                    .and_then(|text| decimal::parse(&text, Some(*scale)));
+                let unscaled = fitting(number.ok_or_else(mismatch)?, *precision)?;
+                let unscaled = match length {
+                    Length::Fixed { size, .. } => {
+                        decimal::sign_extend(&unscaled, *size).ok_or_else(mismatch)?
+                    }
+                    _ => unscaled,
+                };
+                self.bytes(length, &unscaled).ok_or_else(mismatch)
             }
             (_, content) => self.scalar(kind, &content).ok_or_else(mismatch),
         }
@@ -163,23 +175,6 @@ impl<'w> Writer<'w> {
                 };
                 self.long(index? as i64);
             }
-            (
-                Type::Decimal {
-                    length,
-                    precision,
-                    scale,
-                },
-                _,
-            ) => {
-                let mut number = decimal::parse(&content.number_text()?, Some(*scale))?;
-                if number.precision > u64::from(*precision) {
-                    self.exceeded_precision = Some(*precision);
-                }
-                if let Length::Fixed { size, .. } = length {
-                    number.unscaled = decimal::sign_extend(&number.unscaled, *size)?;
-                }
-                self.bytes(length, &number.unscaled)?;
-            }
             (Type::BigDecimal(length), _) => {
                 let number = decimal::parse(&content.number_text()?, None)?;
                 let mut output = Vec::new();
@@ -212,6 +207,22 @@ impl<'w> Writer<'w> {
             zigzag >>= 7;
         }
         self.output.push(zigzag as u8);
+    }
+}
+
+/// Returns a decimal's unscaled bytes, unless it would need rounding or exceeds the precision. Java rejects both too.
+fn fitting(number: decimal::Parsed, precision: u32) -> Result<Vec<u8>, Mismatch> {
+    let scale = number.scale;
+    if !number.is_exact {
+        Err(format!(
+            "the decimal has more fraction digits than its scale of {scale}: round it first"
+        ))
+    } else if number.precision > u64::from(precision) {
+        Err(format!(
+            "the decimal is too large for precision {precision} and scale {scale}: check it, or raise the schema's precision"
+        ))
+    } else {
+        Ok(number.unscaled)
     }
 }
 
