@@ -17,9 +17,10 @@ pub(crate) struct RegistryOption {
     #[arg(long, value_name = "URL", num_args = 0..=1, default_missing_value = "on")]
     schema_registry: Option<String>,
 
-    /// JSON of an Avro union with several records [default: plain]
+    /// JSON of an Avro union with several records
     ///
-    /// tagged wraps such a record in its full name, as in {"shop.Paid":{"order":7}}.
+    /// tagged wraps such a record in its full name, as in {"shop.Paid":{"order":7}}. plain does not, and is the default, except that a
+    /// record waits if another one of a nested union has the same field names.
     #[arg(long, value_name = "FORM", ignore_case = true)]
     avro_unions: Option<AvroUnions>,
 }

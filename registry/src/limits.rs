@@ -63,19 +63,20 @@ impl Budget {
         }
     }
 
+    /// Returns the error for an exceeded limit, if there is one.
+    pub(crate) fn exceeded(&self) -> Option<Reason> {
+        if self.is_too_deep.get() {
+            return Some(format!("it is nested deeper than {MAX_DEPTH} levels").into());
+        }
+        let max = self.max_bytes;
+        (self.used.get() > max).then(|| {
+            format!("it is larger than {max} bytes when decoded (max_decoded_bytes)").into()
+        })
+    }
+
     /// Returns the error for an exceeded limit, or else `other`.
     pub(crate) fn error_or(&self, other: impl fmt::Display) -> Reason {
-        if self.is_too_deep.get() {
-            format!("it is nested deeper than {MAX_DEPTH} levels").into()
-        } else if self.used.get() > self.max_bytes {
-            format!(
-                "it is larger than {} bytes when decoded (max_decoded_bytes)",
-                self.max_bytes
-            )
-            .into()
-        } else {
-            Reason::of(other)
-        }
+        self.exceeded().unwrap_or_else(|| Reason::of(other))
     }
 
     /// Writes compact JSON, with bytes in base64.

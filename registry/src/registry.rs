@@ -48,7 +48,7 @@ impl Registry {
     /// | `schema.registry.ssl.ca.location` | a PEM file of CA certificates, or the server's self-signed one. Default: the system's |
     /// | `schema.registry.ssl.certificate.location`, `schema.registry.ssl.key.location` | a client certificate in PEM, read for each connection. With an encrypted key, none is sent, and a warning is logged |
     /// | `schema.registry.ssl.truststore.location`, `schema.registry.ssl.keystore.location` | Java's names for those, if the store's `type` is `PEM` |
-    /// | `schema.registry.avro.decimal.framing` | Keyway's own, for an Avro schema that is only a `bytes` decimal: `confluent` reads and writes it without a length, as Confluent's serializers do, and `avro` with one. Default: `avro`, with a warning for each such schema |
+    /// | `schema.registry.avro.decimal.framing` | Keyway's own, for an Avro schema that is only a `bytes` decimal: `confluent` reads and writes it without a length, as Confluent's serializers do, and `avro` with one. No default: without it, such records wait |
     ///
     /// Any other property of those clients gets a warning.
     ///
@@ -78,7 +78,8 @@ impl Registry {
     }
 
     /// Sets whether JSON says which record of an Avro union with several a value is, as in `{"shop.Paid":{"order":7}}`.
-    /// The command's option is `--avro-unions`. Default: false, with a warning for each schema that has such a union.
+    /// The command's option is `--avro-unions`. By default JSON has no such name, and a record waits if its JSON would be ambiguous: another
+    /// record of the union has the same field names, and [`Decoded::type_name`] doesn't tell them apart.
     #[must_use]
     pub fn tagged_unions(self, is_tagged: bool) -> Self {
         Self {
@@ -136,7 +137,8 @@ impl Registry {
     /// [schema id header](crate::VALUE_SCHEMA_ID_HEADER), if it has one. Needs a tokio runtime.
     ///
     /// # Errors
-    /// If the bytes can't be decoded, or with [`Reason::is_unavailable`] if the registry is down.
+    /// If the bytes can't be decoded, or with [`Reason::is_unavailable`] if the registry is down or an ambiguous Avro value
+    /// needs a setting.
     pub async fn to_json(&self, bytes: &[u8], id_header: Option<&[u8]>) -> Result<String, Reason> {
         Ok(self.decode_bytes(bytes, id_header, None).await?.json)
     }
@@ -150,13 +152,19 @@ impl Registry {
         let frame = Frame::parse(bytes, id_header)?;
         let query = Query::of_record(frame.id, origin);
         self.cache.wait(&query).await;
-        self.cache.get(&query)?.to_json(frame, self.options())
+        let options = Options {
+            // `to_json` has no record, and returns only the text.
+            reports_type_name: origin.is_some(),
+            ..self.options()
+        };
+        self.cache.get(&query)?.to_json(frame, options)
     }
 
     pub(crate) fn options(&self) -> Options<'_> {
         Options {
             max_decoded_bytes: self.max_decoded_bytes,
             tags_unions: self.tags_unions,
+            reports_type_name: false,
             decimal_framing: self.decimal_framing,
             trailing_values: &self.trailing_values,
             message: None,

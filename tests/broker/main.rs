@@ -9,6 +9,7 @@
 // check: overlap
 mod aborts;
 mod acls;
+mod avro;
 mod behaviour;
 mod blockages;
 mod causal;

@@ -21,10 +21,8 @@ pub struct Schema {
     /// The id to write; only known for a subject's schema.
     pub(crate) id: Option<i32>,
     compiled: Compiled,
-    /// Each warning is logged once per schema.
+    /// Trailing bytes are logged once per schema.
     trailing_warning: Once,
-    union_warning: Once,
-    framing_warning: Once,
 }
 
 /// A key or value as JSON, from [`Registry::decode`](crate::Registry::decode).
@@ -59,6 +57,8 @@ pub struct Options<'o> {
     pub(crate) max_decoded_bytes: usize,
     /// Whether JSON names the branch of a union with several records; `None` if the user has not decided.
     pub(crate) tags_unions: Option<bool>,
+    /// True if the user gets the [name of the value's type](Decoded::type_name) beside its JSON.
+    pub(crate) reports_type_name: bool,
     /// `None` if the user has not decided.
     pub(crate) decimal_framing: Option<DecimalFraming>,
     /// Counts the values that had bytes after their end.
@@ -119,8 +119,6 @@ impl Schema {
             id: sources.id,
             compiled,
             trailing_warning: Once::new(),
-            union_warning: Once::new(),
-            framing_warning: Once::new(),
         })
     }
 

@@ -73,7 +73,9 @@ fn prefixed(bytes: &[u8]) -> Vec<u8> {
 
 fn json_of(schema: &Value, payload: &[u8]) -> Result<String, String> {
     to_json(
-        &Server::start().register(1, "AVRO", schema, &[]).client(),
+        &Server::start()
+            .register(1, "AVRO", schema, &[])
+            .avro_framing_client(),
         &framed(1, payload),
     )
 }
@@ -97,7 +99,7 @@ fn decimals_are_exact_at_any_precision() {
     for (precision, scale, text) in cases {
         let registry = Server::start()
             .register(1, "AVRO", decimal(precision, scale), &[])
-            .client();
+            .avro_framing_client();
         let codec = registry.avro().subject("s1");
         let bytes = codec.encode(&text).unwrap().unwrap();
         assert_eq!(to_json(&registry, &bytes).unwrap(), format!("\"{text}\""));
@@ -105,7 +107,7 @@ fn decimals_are_exact_at_any_precision() {
     }
     let registry = Server::start()
         .register(1, "AVRO", decimal(3, 0), &[])
-        .client();
+        .avro_framing_client();
     assert_eq!(
         registry.avro().subject("s1").encode(&200),
         Ok(Some(framed(1, &[4, 0, 200])))

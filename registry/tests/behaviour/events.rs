@@ -68,7 +68,7 @@ fn only_unions_of_several_records_are_tagged() {
         .client();
     let (refunded, neither) = (framed(1, &[4, 14, 2, 12]), framed(1, &[0, 0]));
     assert_eq!(
-        to_json(&registry, &refunded).unwrap(),
+        to_json(&registry.clone().tagged_unions(false), &refunded).unwrap(),
         r#"{"event":{"order":7},"before":{"order":6}}"#
     );
     let tagged = registry.tagged_unions(true);
@@ -80,6 +80,37 @@ fn only_unions_of_several_records_are_tagged() {
         to_json(&tagged, &neither).unwrap(),
         r#"{"event":null,"before":null}"#
     );
+}
+
+#[test]
+fn only_ambiguous_value_waits() {
+    let pair = |name, [a, b]: [&str; 2]| record(name, &[(a, json!("int")), (b, json!("int"))]);
+    let union = json!([
+        "null",
+        pair("Sent", ["from", "to"]),
+        pair("Got", ["to", "from"]),
+        pair("Lost", ["from", "at"])
+    ]);
+    let server = Server::start();
+    server.register(1, "AVRO", record("R", &[("event", union.clone())]), &[]);
+    server.register(2, "AVRO", union, &[]);
+    let registry = server.client();
+    // `to_json` reports no type name, so there a top-level union is ambiguous too.
+    for (id, branch) in [(1, 2), (1, 4), (2, 2)] {
+        let error = block_on(registry.to_json(&framed(id, &[branch, 2, 4]), None)).unwrap_err();
+        assert!(error.is_unavailable(), "{error}");
+        let names = ["Sent", "Got", "--avro-unions", "tagged_unions"];
+        assert!(
+            names.iter().all(|name| error.to_string().contains(name)),
+            "{error}"
+        );
+    }
+    for (payload, json) in [
+        (&[0][..], r#"{"event":null}"#),
+        (&[6, 2, 4], r#"{"event":{"from":1,"at":2}}"#),
+    ] {
+        assert_eq!(to_json(&registry, &framed(1, payload)).unwrap(), json);
+    }
 }
 
 #[test]

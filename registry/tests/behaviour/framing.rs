@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::avro::{decimal, record};
 use crate::server::Server;
-use crate::{framed, to_json, warnings};
+use crate::{block_on, framed, to_json};
 
 const FRAMING: &str = "schema.registry.avro.decimal.framing";
 
@@ -42,8 +42,8 @@ fn setting_decides_the_length() {
     assert_both(&decimal(10, 0), "confluent", &[2, 5], json!("517"));
     assert_both(&decimal(10, 1), "CONFLUENT", &[0xf9], json!("-0.7"));
     assert_both(&big, "confluent", &[2, 15, 2], json!("1.5"));
+    assert_both(&decimal(10, 0), "avro", &[2, 5], json!("5"));
     for framing in ["", "avro"] {
-        assert_both(&decimal(10, 0), framing, &[2, 5], json!("5"));
         assert_both(&big, framing, &[6, 2, 15, 2], json!("1.5"));
     }
 }
@@ -72,10 +72,9 @@ fn other_decimals_are_unaffected() {
 #[test]
 fn wrong_length_names_the_setting() {
     for (framing, payload) in [
-        ("", &[0, 200][..]),
-        ("", &[2, 5, 9]),
-        ("", &[7]),
-        ("avro", &[0, 200]),
+        ("avro", &[0, 200][..]),
+        ("avro", &[2, 5, 9]),
+        ("avro", &[7]),
         ("confluent", &[]),
     ] {
         let (registry, bytes) = (
@@ -91,24 +90,23 @@ fn wrong_length_names_the_setting() {
 }
 
 #[test]
-fn warns_once_until_chosen() {
-    let count = |id| warnings::with(&format!("schema_id={id};")).len();
-    for (id, schema, framing, expected) in [
-        (111, decimal(4, 0), "", 1),
-        (112, decimal(4, 0), "avro", 0),
-        (113, decimal(4, 0), "confluent", 0),
-        (114, json!("bytes"), "", 0),
+fn record_waits_until_chosen() {
+    let assert_waits = |error: keyway::Reason| {
+        assert!(
+            error.is_unavailable() && error.to_string().contains(FRAMING),
+            "{error}"
+        );
+    };
+    let big = json!({"type": "bytes", "logicalType": "big-decimal"});
+    for (schema, payload) in [
+        (decimal(9, 2), &[2, 5][..]),
+        (decimal(9, 2), &[0, 200]),
+        (big, &[2, 15, 2]),
     ] {
-        let registry = client(id, &schema, framing).unwrap();
-        for _ in 0..3 {
-            to_json(&registry, &framed(id, &[2, 5])).unwrap();
-        }
-        assert_eq!(count(id), expected, "{id}");
+        let (registry, bytes) = (client(1, &schema, "").unwrap(), framed(1, payload));
+        assert_waits(block_on(registry.to_json(&bytes, None)).unwrap_err());
+        assert_waits(registry.avro::<String>().decode(&bytes).unwrap_err());
     }
-    let writer = client(115, &decimal(4, 0), "")
-        .unwrap()
-        .avro()
-        .subject("s115");
-    writer.encode(&5).unwrap();
-    assert_eq!(count(115), 1);
+    let writer = client(1, &decimal(9, 2), "").unwrap().avro().subject("s1");
+    assert_waits(writer.encode(&5).unwrap_err());
 }

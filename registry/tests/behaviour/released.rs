@@ -14,7 +14,9 @@ use crate::framed;
 use crate::server::Server;
 
 fn registry(schema: &Value) -> Registry {
-    Server::start().register(1, "AVRO", schema, &[]).client()
+    Server::start()
+        .register(1, "AVRO", schema, &[])
+        .avro_framing_client()
 }
 
 #[track_caller]

@@ -74,6 +74,15 @@ impl Server {
         Registry::new(&self.url).unwrap()
     }
 
+    /// Returns a client that reads and writes a top-level decimal with Avro's length.
+    pub(crate) fn avro_framing_client(&self) -> Registry {
+        let mut properties = keyway::ClientConfig::new();
+        properties
+            .set("schema.registry.url", &self.url)
+            .set("schema.registry.avro.decimal.framing", "avro");
+        Registry::from_properties(&properties).unwrap()
+    }
+
     /// Sets the response for a path, or for one with its query. Null is "not found".
     pub(crate) fn respond(&self, path: &str, response: Value) {
         self.state().responses.insert(path.to_owned(), response);

@@ -6,35 +6,38 @@
 use keyway::Reason;
 
 use super::schema::{Type, Types};
-use crate::formats::{DecimalFraming, Options, Schema};
+use crate::formats::{DecimalFraming, Options};
 use crate::settings::DECIMAL_FRAMING;
 use crate::wire::SchemaId;
 
 /// Returns the type of a whole payload.
 pub(super) fn root<'t>(
-    schema: &Schema,
     types: &'t Types,
     id: SchemaId,
     options: Options<'_>,
-) -> &'t Type {
+) -> Result<&'t Type, Reason> {
     match (types.unprefixed_decimal(), options.decimal_framing) {
-        (Some(unprefixed), Some(DecimalFraming::Confluent)) => return unprefixed,
-        (Some(_), None) => schema.framing_warning.call_once(|| {
-            tracing::warn!(
-                schema_id = %id,
-                runbook = crate::RUNBOOK_SETTINGS,
-                "a schema is a top-level decimal, which Confluent's serializers write without a length, so its values may be misread: set {DECIMAL_FRAMING} to confluent, or to avro to keep the length"
-            );
-        }),
-        _ => {}
+        (Some(unprefixed), Some(DecimalFraming::Confluent)) => Ok(unprefixed),
+        // A `big-decimal` has a length of its own inside, so it can't be misread in the other framing.
+        (Some(Type::Decimal { .. }), None) => Err(unchosen(id)),
+        _ => Ok(types.root()),
     }
-    types.root()
 }
 
 /// Returns the error for a payload that is not exactly one decimal.
-pub(super) fn mismatch(id: SchemaId) -> Reason {
-    format!(
-        "it is not a valid top-level decimal for schema id {id}: set {DECIMAL_FRAMING} to confluent if Confluent's serializers wrote it, or else to avro"
-    )
-    .into()
+pub(super) fn mismatch(id: SchemaId, options: Options<'_>) -> Reason {
+    match options.decimal_framing {
+        None => unchosen(id),
+        Some(_) => format!(
+            "it is not a valid top-level decimal for schema id {id}: set {DECIMAL_FRAMING} to confluent if Confluent's serializers wrote it, or else to avro"
+        )
+        .into(),
+    }
+}
+
+/// The record is not at fault, so it waits for the setting.
+fn unchosen(id: SchemaId) -> Reason {
+    Reason::unavailable(format_args!(
+        "schema id {id} is a top-level decimal, which has two encodings: set {DECIMAL_FRAMING} to confluent if the topic's other clients use Confluent's serializers, or else to avro, and restart"
+    ))
 }

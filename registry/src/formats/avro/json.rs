@@ -9,23 +9,59 @@ use serde::Serialize;
 use super::reader::{Invalid, Item, Reader, duration_fields};
 use super::schema::Type;
 
+/// Why a value has no JSON.
+pub(super) enum Unwritable<'a> {
+    Invalid,
+    /// The value is the first of these records of a union, and would look like the second.
+    Ambiguous([&'a str; 2]),
+}
+
+impl From<Invalid> for Unwritable<'_> {
+    fn from(_: Invalid) -> Self {
+        Self::Invalid
+    }
+}
+
 pub(super) struct JsonWriter<'a> {
     pub(super) reader: Reader<'a>,
     /// True if a record in a union with several is wrapped as `{"FULL.NAME":..}`, as in Avro's own JSON encoding.
-    pub(super) tags_unions: bool,
+    /// `None` if the user has not decided.
+    pub(super) tags_unions: Option<bool>,
     pub(super) output: Vec<u8>,
 }
 
 impl<'a> JsonWriter<'a> {
-    pub(super) fn value(&mut self, kind: &'a Type) -> Result<(), Invalid> {
+    /// Writes a whole payload. If its type's name is reported beside the JSON, a top-level union is not ambiguous.
+    pub(super) fn root(
+        &mut self,
+        kind: &'a Type,
+        is_name_reported: bool,
+    ) -> Result<(), Unwritable<'a>> {
+        let kind = match self.tags_unions {
+            None if is_name_reported => self.reader.branch(kind)?,
+            _ => kind,
+        };
+        self.value(kind)
+    }
+
+    fn value(&mut self, kind: &'a Type) -> Result<(), Unwritable<'a>> {
         let types = self.reader.types;
         let branch = self.reader.branch(kind)?;
-        if let (true, Type::Record(record)) =
-            (self.tags_unions && types.is_ambiguous_union(kind), branch)
-        {
-            return self.container(*b"{}", |json| {
-                json.member(Some(&record.name), |json| json.value(branch))
-            });
+        if let Type::Record(record) = branch {
+            let mut others = types
+                .records_in(kind)
+                .filter(|other| other.name != record.name);
+            match self.tags_unions {
+                Some(true) if others.next().is_some() => {
+                    return self.container(*b"{}", |json| {
+                        json.member(Some(&record.name), |json| json.value(branch))
+                    });
+                }
+                None if let Some(other) = others.find(|other| other.has_same_fields(record)) => {
+                    return Err(Unwritable::Ambiguous([&record.name, &other.name]));
+                }
+                _ => {}
+            }
         }
         match self.reader.item(branch)? {
             Item::Null => self.scalar(&()),
@@ -66,20 +102,20 @@ impl<'a> JsonWriter<'a> {
         }
     }
 
-    fn scalar(&mut self, value: &(impl Serialize + ?Sized)) -> Result<(), Invalid> {
-        serde_json::to_writer(&mut self.output, value).map_err(|_| Invalid)
+    fn scalar(&mut self, value: &(impl Serialize + ?Sized)) -> Result<(), Unwritable<'a>> {
+        serde_json::to_writer(&mut self.output, value).map_err(|_| Unwritable::Invalid)
     }
 
     /// Writes a string that needs no escaping.
-    fn quoted(&mut self, text: impl std::fmt::Display) -> Result<(), Invalid> {
-        write!(self.output, "\"{text}\"").map_err(|_| Invalid)
+    fn quoted(&mut self, text: impl std::fmt::Display) -> Result<(), Unwritable<'a>> {
+        write!(self.output, "\"{text}\"").map_err(|_| Unwritable::Invalid)
     }
 
     fn container(
         &mut self,
         [open, close]: [u8; 2],
-        members: impl FnOnce(&mut Self) -> Result<(), Invalid>,
-    ) -> Result<(), Invalid> {
+        members: impl FnOnce(&mut Self) -> Result<(), Unwritable<'a>>,
+    ) -> Result<(), Unwritable<'a>> {
         self.output.push(open);
         members(self)?;
         self.output.pop_if(|last| *last == b',');
@@ -90,8 +126,8 @@ impl<'a> JsonWriter<'a> {
     fn member(
         &mut self,
         name: Option<&str>,
-        value: impl FnOnce(&mut Self) -> Result<(), Invalid>,
-    ) -> Result<(), Invalid> {
+        value: impl FnOnce(&mut Self) -> Result<(), Unwritable<'a>>,
+    ) -> Result<(), Unwritable<'a>> {
         if let Some(name) = name {
             self.scalar(name)?;
             self.output.push(b':');

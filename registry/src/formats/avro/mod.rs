@@ -28,7 +28,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::de::Datum;
-use self::json::JsonWriter;
+use self::json::{JsonWriter, Unwritable};
 use self::reader::Reader;
 use self::schema::Type;
 pub(super) use self::schema::Types;
@@ -54,7 +54,7 @@ fn validate<'a>(
     options: Options<'_>,
 ) -> Result<(Reader<'a>, &'a Type), Reason> {
     let types = types_of(schema)?;
-    let root = framing::root(schema, types, frame.id, options);
+    let root = framing::root(types, frame.id, options)?;
     let (budget, start) = (
         Budget::new(options.max_decoded_bytes),
         Reader {
@@ -66,7 +66,9 @@ fn validate<'a>(
     let skipped = reader.skip(root, &budget, 0);
     let is_one_value = skipped.is_ok() && reader.rest.is_empty() && !frame.body.is_empty();
     if types.unprefixed_decimal().is_some() && !is_one_value {
-        return Err(budget.error_or(framing::mismatch(frame.id)));
+        return Err(budget
+            .exceeded()
+            .unwrap_or_else(|| framing::mismatch(frame.id, options)));
     }
     skipped.map_err(|_| {
         budget.error_or(format_args!(
@@ -102,27 +104,27 @@ pub(super) fn to_json(
     options: Options<'_>,
 ) -> Result<(String, Option<Arc<str>>), Reason> {
     let (reader, root) = validate(schema, frame, options)?;
-    if options.tags_unions.is_none() && reader.types.has_ambiguous_union() {
-        schema.union_warning.call_once(|| {
-            tracing::warn!(
-                schema_id = %frame.id,
-                runbook = crate::RUNBOOK_SETTINGS,
-                "a union has several records, and the JSON doesn't say which one a value is: set --avro-unions tagged, or plain to accept that"
-            );
-        });
-    }
     let branch = { reader }.branch(root).ok();
     let mut writer = JsonWriter {
-        tags_unions: options.tags_unions == Some(true),
+        tags_unions: options.tags_unions,
         reader,
         output: Vec::with_capacity(2 * frame.body.len()),
     };
     // Escapes and Base64 make the text longer than what validation has counted.
     let budget = Budget::new(options.max_decoded_bytes);
-    let written = writer
-        .value(root)
-        .and_then(|()| Ok(budget.spend(writer.output.len())?));
-    written.map_err(|_| budget.error_or("it can't be written as JSON"))?;
+    let written = writer.root(root, options.reports_type_name).and_then(|()| {
+        budget
+            .spend(writer.output.len())
+            .map_err(|_| Unwritable::Invalid)
+    });
+    written.map_err(|error| match error {
+        Unwritable::Invalid => budget.error_or("it can't be written as JSON"),
+        // The record is not at fault, so it waits for the setting.
+        Unwritable::Ambiguous([one, other]) => Reason::unavailable(format_args!(
+            "{one} and {other} in a union of schema id {} have the same fields, so JSON can't tell them apart: restart with --avro-unions tagged to name the record, or plain to accept that (Registry::tagged_unions in Rust)",
+            frame.id
+        )),
+    })?;
     Ok((
         String::from_utf8(writer.output).map_err(Reason::of)?,
         branch.and_then(|kind| kind.full_name().cloned()),
@@ -161,7 +163,7 @@ impl<T: Serialize> Writes<T> for Avro {
         output: &mut Vec<u8>,
     ) -> Result<(), Reason> {
         let types = types_of(schema)?;
-        let root = framing::root(schema, types, id, options);
+        let root = framing::root(types, id, options)?;
         ser::write(types, root, value, output)
             .map_err(|error| format!("the value doesn't fit the subject's schema: {error}").into())
     }

@@ -69,6 +69,14 @@ pub(super) struct Field {
     pub(super) default: Option<Value>,
 }
 
+impl Named<Field> {
+    /// Returns true if both records have fields of the same names, in any order.
+    pub(super) fn has_same_fields(&self, other: &Self) -> bool {
+        let is_shared = |field: &Field| other.members.iter().any(|it| it.name == field.name);
+        self.members.len() == other.members.len() && self.members.iter().all(is_shared)
+    }
+}
+
 /// The fields of a duration, each an unsigned little-endian number of four bytes.
 pub(super) const DURATION_FIELDS: [&str; 3] = ["months", "days", "milliseconds"];
 
@@ -121,7 +129,6 @@ pub(crate) struct Types {
     all: Vec<Type>,
     root: TypeId,
     unprefixed_decimal: Option<Type>,
-    has_ambiguous_union: bool,
 }
 
 impl Types {
@@ -136,24 +143,30 @@ impl Types {
         if let Type::Bytes(length @ Length::Prefixed) = &mut all[root.0] {
             *length = Length::Rest;
         }
-        let mut types = Self {
+        Ok(Self {
             unprefixed_decimal: without_length(all[root.0].clone()),
             all,
             root,
-            has_ambiguous_union: false,
-        };
-        types.has_ambiguous_union = types.all.iter().any(|kind| types.is_ambiguous_union(kind));
-        Ok(types)
+        })
     }
 
     pub(super) fn get(&self, id: TypeId) -> &Type {
         &self.all[id.0]
     }
 
-    /// Returns true for a union with several records, whose JSON may look alike.
-    pub(super) fn is_ambiguous_union(&self, kind: &Type) -> bool {
-        let is_record = |id: &&TypeId| matches!(self.get(**id), Type::Record(_));
-        matches!(kind, Type::Union(branches) if branches.iter().filter(is_record).nth(1).is_some())
+    /// Returns the records among a union's branches; none for any other type.
+    pub(super) fn records_in<'t>(
+        &'t self,
+        kind: &'t Type,
+    ) -> impl Iterator<Item = &'t Named<Field>> {
+        let branches: &[TypeId] = match kind {
+            Type::Union(branches) => branches,
+            _ => &[],
+        };
+        branches.iter().filter_map(|id| match self.get(*id) {
+            Type::Record(record) => Some(&**record),
+            _ => None,
+        })
     }
 
     /// Returns true if these are the branches of a union of null and one other type.
@@ -162,10 +175,6 @@ impl Types {
             && branches
                 .iter()
                 .any(|id| matches!(self.get(*id), Type::Null))
-    }
-
-    pub(super) fn has_ambiguous_union(&self) -> bool {
-        self.has_ambiguous_union
     }
 
     pub(super) fn root(&self) -> &Type {
