@@ -64,11 +64,14 @@ impl DlqFixture {
             topic,
             ..
         } = &self.world;
-        let place = ["-b", cluster.bootstrap(), "-G", group, "-t", topic];
+        let place = ["-b", cluster.bootstrap(), "-t", topic];
+        let has_progress = !line.starts_with("show") && !line.contains("--progress-group");
+        let progress = has_progress.then_some(["--progress-group", group]);
         ["dead-letters"]
             .into_iter()
             .chain(line.split(' '))
             .chain(place)
+            .chain(progress.into_iter().flatten())
             .collect()
     }
 
@@ -149,7 +152,7 @@ fn list_marks_replays_and_show_takes_its_names() {
 #[test]
 fn list_reads_the_progress_group_of_replay() {
     let dlq = DlqFixture::new(1, 3, |n| n > 0);
-    // The fixture passes --group to both commands.
+    // The fixture passes --progress-group to both commands.
     assert_eq!(dlq.run("replay --error 503 --yes").json["replayed"], 2);
     let other = format!(
         "list --progress-group {}",
@@ -245,10 +248,8 @@ fn replay_rejects_a_group_with_other_commits() {
             .expect("the group has no members");
     }
     for options in [
-        format!("--group {group}"),
-        format!("--group {group} --yes"),
-        format!("--group {group} --error 503 --yes"),
-        format!("-Xgroup.id={group} --yes"),
+        format!("--progress-group {group}"),
+        format!("--progress-group {group} --error 503 --yes"),
         format!("--progress-group {group} --yes"),
         format!("--progress-group {own} --again --yes"),
     ] {
@@ -261,7 +262,7 @@ fn replay_rejects_a_group_with_other_commits() {
         (vec![], vec![])
     );
 
-    // The flag overrides a service's properties, and the old spelling `--group` names the same group.
+    // The flag overrides a service's properties.
     let done = replay(
         &dlq,
         &format!("-Xgroup.id={group} --progress-group {own} --yes"),
@@ -272,7 +273,64 @@ fn replay_rejects_a_group_with_other_commits() {
         "{done:?}"
     );
     assert_eq!(cluster.committed(&own, topic)[0].offset, 4);
-    assert_eq!(replay(&dlq, &format!("--group {own}")).json["letters"], 0);
+}
+
+#[test]
+fn only_its_option_names_the_progress_group() {
+    let dlq = DlqFixture::new(1, 4, |_| true);
+    let World {
+        cluster,
+        group,
+        topic,
+        ..
+    } = &dlq.world;
+    let (service, again) = (cluster.unique("service"), cluster.unique("again"));
+    for name in [group, &format!("{again}.again")] {
+        cluster
+            .commit_as_other_program(name, topic, 0, 2, b"")
+            .expect("a new group");
+    }
+    for options in [
+        format!("--group {service}"),
+        format!("-Xgroup.id={group}"),
+        format!("-Xgroup.id={again}"),
+    ] {
+        let rejected = replay(&dlq, &format!("{options} --yes"));
+        assert_eq!(rejected.code, 2, "{options}: {rejected:?}");
+        assert!(rejected.stderr.contains("--progress-group"), "{rejected:?}");
+    }
+    assert_eq!(dlq.replayed_values(), [0; 0]);
+
+    let listed = run_json(&[
+        "dead-letters",
+        "list",
+        "-b",
+        cluster.bootstrap(),
+        "-t",
+        topic,
+        "-G",
+        group,
+    ]);
+    assert!(
+        listed.json["letters"][0]["replayed"].is_null()
+            && listed.stderr.contains("--progress-group"),
+        "{listed:?}"
+    );
+    let continued = replay(
+        &dlq,
+        &format!("-Xgroup.id={group} --progress-group {group}"),
+    );
+    assert_eq!(continued.json["letters"], 2, "{continued:?}");
+
+    // A service's properties leave its group alone, also before its first commit.
+    let done = replay(&dlq, &format!("-Xgroup.id={service} --yes"));
+    assert_eq!(
+        done.json["group"],
+        format!("keyway-replay.{topic}"),
+        "{done:?}"
+    );
+    assert_eq!(dlq.replayed_values(), [0, 1, 2, 3]);
+    assert_eq!(cluster.committed(&service, topic), []);
 }
 
 #[test]
@@ -289,7 +347,7 @@ fn replay_rejects_a_group_with_members() {
             service.poll(Duration::from_millis(50));
             (service.assignment().ok()?.count() > 0).then_some(())
         });
-        let rejected = replay(&dlq, &format!("--group {group} --yes"));
+        let rejected = replay(&dlq, &format!("--progress-group {group} --yes"));
         assert_eq!(rejected.json["error"]["name"], "group_live", "{rejected:?}");
         assert_eq!((rejected.code, dlq.replayed_values()), (1, vec![]));
     }

@@ -69,6 +69,11 @@ impl Target {
         self.cluster_args.timeout()
     }
 
+    /// Returns true if `--group` is given.
+    pub(crate) fn has_group(&self) -> bool {
+        self.group.is_some()
+    }
+
     /// Returns true if `--timeout` is given.
     pub(crate) fn has_timeout(&self) -> bool {
         self.cluster_args.timeout.is_some()

@@ -40,7 +40,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     filter: Filter,
 
-    /// The group in which replays store their progress, for the column REPLAYED [default: --group, or else keyway-replay.TOPIC]
+    /// The group in which replays store their progress, for the column REPLAYED [default: keyway-replay.TOPIC]
     #[arg(long, value_name = "GROUP")]
     progress_group: Option<String>,
 
@@ -99,10 +99,14 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         }
         ControlFlow::Continue(())
     })?;
-    if mark_replayed(args, &partitions, &mut report.letters).is_err() {
-        print_error(
-            "which dead letters were replayed is unknown, since the progress group can't be read",
-        );
+    if let Err(error) = mark_replayed(args, &partitions, &mut report.letters) {
+        let why = match &error {
+            CommandError::Options(error) => error.message(),
+            _ => "the progress group can't be read",
+        };
+        print_error(format!(
+            "which dead letters were replayed is unknown: {why}"
+        ));
     }
     // Partitions arrive in the order in which their brokers respond.
     report

@@ -22,7 +22,6 @@ use crate::cluster::{CommandError, Target, finish_command};
 use crate::output::error::CliError;
 use crate::output::log::print_error;
 use crate::parse;
-use crate::properties::GROUP;
 
 /// The `group.id` for reading the topic. The group has no members and no commits.
 const READER_GROUP: &str = "keyway-dead-letters";
@@ -77,14 +76,12 @@ impl TopicArgs {
         Ok(group.wait_for_transactions(self.wait))
     }
 
-    /// Returns the name of the progress group: `named`, or else the group in the options, or else the topic's default.
+    /// Returns the name of the progress group: `named`, or else the topic's default.
     fn progress_group(&self, named: Option<&str>) -> Result<String, CommandError> {
-        if let Some(name) = named {
-            return Ok(name.to_owned());
+        match named {
+            Some(name) => Ok(name.to_owned()),
+            None => progress::checked_default_group(&self.target, &self.topic),
         }
-        let default = progress::default_group(&self.topic);
-        let client = self.target.connection(Some(&default))?.client;
-        Ok(client.get(GROUP).unwrap_or_default().to_owned())
     }
 
     /// Returns all partitions of the topic.

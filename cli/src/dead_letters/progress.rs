@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use keyway::TopicPartition;
 use keyway::dead_letters::DeadLetter;
-use keyway::group::Group;
+use keyway::group::{Group, GroupError, OpenTransactions};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
 use keyway_rider::{Metadata, read_for};
 
-use crate::cluster::CommandError;
 use crate::cluster::topic_ids::{self, TopicIds};
+use crate::cluster::{CommandError, Target};
+use crate::output::error::CliError;
+use crate::properties::GROUP;
 
 /// A replay has up to two passes, each with its own progress group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +46,34 @@ impl Pass {
 
 pub(super) fn default_group(topic: &str) -> String {
     format!("keyway-replay.{topic}")
+}
+
+/// Returns the topic's default progress group, unless the group in the options has commits for the topic. Those may be a
+/// replay's progress or an application's. Ignoring the first sends dead letters twice, and using the second skips some.
+pub(super) fn checked_default_group(target: &Target, topic: &str) -> Result<String, CommandError> {
+    let default = default_group(topic);
+    let client = target.connection(Some(&default))?.client;
+    let Some(configured) = client.get(GROUP).filter(|name| *name != default) else {
+        return Ok(default);
+    };
+    for name in [Pass::First, Pass::Again].map(|pass| pass.group(configured)) {
+        let topics = match target
+            .open_named(&name, OpenTransactions::LookPast)?
+            .topics()
+        {
+            // This client can't have committed there.
+            Err(GroupError::Refused { .. }) => continue,
+            topics => topics?,
+        };
+        if topics.iter().any(|committed| committed == topic) {
+            let message = format!(
+                "group {name} has commits for {topic}. If they are the progress of earlier replays, pass \
+                 --progress-group {configured}. If they are an application's, pass --progress-group {default}"
+            );
+            return Err(CliError::BadInput(message).into());
+        }
+    }
+    Ok(default)
 }
 
 /// Returns true if a group has committed this record as complete.

@@ -77,8 +77,9 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// offsets from which an open transaction hides a partition's records. "other_groups" get records that they did not give up.
 ///
 /// Exit code 1 if the topic does not exist, --to is compacted or is missing for records of another cluster, the progress group has members, or not everything was sent.
-/// Exit code 2 if the progress group has commits for another topic.
+/// Exit code 2 if the progress group has commits for another topic, or a group.id has commits for this one and --progress-group is missing.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("group", |group| group.hide(true)))]
 pub(crate) struct Args {
     #[command(flatten)]
     pub(super) topic_args: TopicArgs,
@@ -90,9 +91,8 @@ pub(crate) struct Args {
     #[arg(long)]
     allow_compacted: bool,
 
-    /// The consumer group that stores the replay's progress. Never the service's group. --group is an older name for this
-    /// option [default: keyway-replay.TOPIC]
-    #[arg(long, value_name = "GROUP", conflicts_with = "group", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    /// The consumer group that stores the replay's progress. Never the service's group [default: keyway-replay.TOPIC]
+    #[arg(long, value_name = "GROUP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     progress_group: Option<String>,
 
     /// Also send records that were replayed before and failed again. This replay commits its progress for the group
@@ -179,6 +179,11 @@ fn open_progress_group(args: &Args) -> Result<Group, CommandError> {
         wait,
         ..
     } = &args.topic_args;
+    if target.has_group() {
+        let message = "a replay takes no --group, and never needs the service's: omit it. To continue replays that \
+                       stored their progress in that group, pass it as --progress-group";
+        return Err(CliError::BadInput(message.to_owned()).into());
+    }
     let name = args
         .topic_args
         .progress_group(args.progress_group.as_deref())?;

@@ -17,7 +17,7 @@ pub(super) fn check_progress_group(group: &Group, topic: &str) -> Result<(), Com
     }
     let advice = format!(
         "A replay commits its progress in a group of its own, never in the service's: use --progress-group {default}, \
-         which is the default without --group or a group.id"
+         which is the default"
     );
     let mut commits = group.commits()?.into_iter();
     if let Some((other, _)) = commits.find(|(tp, commit)| commit.is_ok() && *tp.topic != *topic) {
