@@ -203,7 +203,7 @@ fn produce_errors_leak_no_record() {
     run(&broker, "fail:1", "");
     assert_eq!(checked_dead_letters(&broker), 4);
     broker.fail_requests(MockRequest::Produce, &[MockFault::MessageTooLarge; 2]);
-    let mut replay = keyway("dead-letters replay --topic dead --to out --yes --json");
+    let mut replay = keyway("dead-letters replay --topic dead --to out --allow-stale --yes --json");
     let (text, _) = output_of(replay.args(["--brokers", &broker.bootstrap()]));
     assert_no_leak(&text);
     assert!(text.contains("MSG_SIZE_TOO_LARGE"), "{text}");

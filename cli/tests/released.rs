@@ -346,7 +346,7 @@ fn released_dead_letters_keep_their_identity() {
     broker.create_topic("again", 1).unwrap();
     query_broker(
         &broker,
-        "dead-letters replay --topic dead --to again --keep-identity --yes",
+        "dead-letters replay --topic dead --to again --keep-identity --allow-stale --yes",
     );
     let origin = |record: &keyway::Record| {
         let keyway::RecordOrigin { id, topic_id, .. } = record.origin();
@@ -372,7 +372,7 @@ fn dead_letters_output_is_unchanged() {
             format!("dead-letters show --topic dead --partition 0 --offset {offset}")
         }),
     );
-    cases.push("dead-letters replay --topic dead".to_owned());
+    cases.push("dead-letters replay --topic dead --allow-stale".to_owned());
     assert_eq!(cases.len(), expected.len());
     for (case, expected) in cases.iter().zip(&expected) {
         assert_contains(&query_broker(&broker, case), expected, case);
@@ -458,7 +458,7 @@ fn replays_have_the_same_header() {
     let check = |line: Value| {
         let (broker, topic) = broker_with(&line["letter"]);
         broker.create_topic("payments", 4).unwrap();
-        let replay = format!("dead-letters replay --topic {topic} --again --yes");
+        let replay = format!("dead-letters replay --topic {topic} --again --allow-stale --yes");
         assert_eq!(query_broker(&broker, &replay)["other_groups"], json!([]));
         let [replayed] = &broker.records("payments").unwrap()[..] else {
             panic!("not one replay: {}", line["name"]);
@@ -482,8 +482,9 @@ fn replays_respect_the_marks_of_dead_letters() {
         let (broker, topic) = broker_with(&line["letter"]);
         broker.create_topic("payments", 4).unwrap();
         let brokers = broker.bootstrap();
-        let replay =
-            format!("dead-letters replay --topic {topic} --again --yes --json --brokers {brokers}");
+        let replay = format!(
+            "dead-letters replay --topic {topic} --again --allow-stale --yes --json --brokers {brokers}"
+        );
         let (code, result) = run_json(&mut keyway(&replay));
         let found = json!({"code": code, "error": result["error"]["name"]});
         assert_eq!(found, line["replayed"], "{}", line["name"]);

@@ -1,5 +1,7 @@
 //! `keyway dead-letters` with summaries, filters and rate limits. A replay needs a real group coordinator.
 
+mod stale;
+
 use std::time::{Duration, Instant};
 
 use keyway_tests::cluster::Record;
@@ -29,7 +31,15 @@ impl DlqFixture {
         is_busy: fn(i64) -> bool,
         config: &[(&str, &str)],
     ) -> Self {
-        let world = World::new(partitions);
+        Self::in_world(World::new(partitions), letters, is_busy, config)
+    }
+
+    fn in_world(
+        world: World<'static>,
+        letters: i64,
+        is_busy: fn(i64) -> bool,
+        config: &[(&str, &str)],
+    ) -> Self {
         let source_topic = world.cluster.unique("orders");
         world.cluster.create_topic(&source_topic, 1, config);
         world.produce((0..letters).map(|n| {
@@ -363,43 +373,4 @@ fn replay_warns_without_progress() {
     };
     assert!(warns("replay") && warns("replay --error busy --yes"));
     assert!(!warns("replay"));
-}
-
-#[test]
-fn dry_run_names_other_groups() {
-    let dlq = DlqFixture::new(1, 4, |_| true);
-    let (cluster, orders) = (dlq.world.cluster, &dlq.source_topic);
-    for (name, topic) in [
-        ("failed", orders),
-        ("other", orders),
-        ("unrelated", &dlq.world.topic),
-    ] {
-        let group = format!("{orders}-{name}");
-        cluster
-            .commit_all_as_other_program(&group, topic, &[(0, 0, b"")])
-            .expect("a new group");
-    }
-    let (report, other) = (
-        dlq.run("replay --timeout 120s").json,
-        format!("{orders}-other"),
-    );
-    assert_eq!(report["other_groups"], serde_json::json!([other]));
-    assert!(report["warnings"].to_string().contains(&other));
-}
-
-#[test]
-fn replay_checks_for_compaction() {
-    let dlq = DlqFixture::with_origin(1, 4, |_| true, &[("cleanup.policy", "compact")]);
-    let to_origin = dlq.run("replay");
-    assert!(
-        to_origin.json["warnings"]
-            .to_string()
-            .contains("is compacted"),
-        "{to_origin:?}"
-    );
-    let line = format!("replay --to {} --yes", dlq.source_topic);
-    assert_eq!(dlq.run(&line).json["error"]["name"], "compacted_topic");
-    assert_eq!(dlq.replayed_values(), [0; 0]);
-    let allowed = dlq.run(&format!("{line} --allow-compacted"));
-    assert_eq!((allowed.code, dlq.replayed_values()), (0, vec![0, 1, 2, 3]));
 }

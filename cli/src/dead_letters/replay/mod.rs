@@ -17,6 +17,7 @@ mod filtered;
 mod preflight;
 mod readers;
 mod report;
+mod stale;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -66,6 +67,10 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// most the uncommitted records. A different --progress-group starts from the beginning. A failed send is retried until
 /// it succeeds or a signal arrives, and blocks its key meanwhile.
 ///
+/// A replayed record follows the newer records of its key. So nothing is sent without --allow-stale if the destination
+/// is compacted or another group reads it. Checking that needs the ACLs DescribeConfigs for the topic and Describe for
+/// all groups. The readers of another topic in --to are not checked.
+///
 /// With filters, the other dead letters are left for a later replay and counted in "filtered_out". A failed send aborts
 /// a filtered replay.
 ///
@@ -75,8 +80,9 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// "letters" is the number of records to send, and "topics" their destinations. "replayed_before" were skipped because
 /// they had already been replayed. "others" are records in the topic that are not dead letters. "hidden" are the
 /// offsets from which an open transaction hides a partition's records. "other_groups" get records that they did not give up.
+/// If --allow-stale is needed, "error" says why.
 ///
-/// Exit code 1 if the topic does not exist, --to is compacted or is missing for records of another cluster, the progress group has members, or not everything was sent.
+/// Exit code 1 if the topic does not exist, --allow-stale is needed, --to is missing for records of another cluster, the progress group has members, or not everything was sent.
 /// Exit code 2 if the progress group has commits for another topic, or a group.id has commits for this one and --progress-group is missing.
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("group", |group| group.hide(true)))]
@@ -87,9 +93,10 @@ pub(crate) struct Args {
     #[command(flatten)]
     outputs: OutputOptions,
 
-    /// Send the records even if --to is compacted, which keeps only the last one of each key
+    /// Send the records even if their topic is compacted, another group reads it, or that can't be checked. A key may
+    /// then end on an older value
     #[arg(long)]
-    allow_compacted: bool,
+    allow_stale: bool,
 
     /// The consumer group that stores the replay's progress. Never the service's group [default: keyway-replay.TOPIC]
     #[arg(long, value_name = "GROUP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -119,7 +126,7 @@ pub(crate) struct Args {
 // How a dead letter becomes a record again.
 #[derive(Clone, Debug, clap::Args)]
 struct OutputOptions {
-    /// Send the records to this topic instead. Their keys decide the partition
+    /// Send the records to this topic instead. Their keys decide the partition. Receipts take them for new records
     #[arg(long, value_name = "TOPIC")]
     to: Option<String>,
 
@@ -147,14 +154,13 @@ pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> 
     let group = open_progress_group(args)?;
     let (plan, mut report) = plan_replay(args, &group)?;
     preflight::check_cluster(args, plan.from_other_cluster)?;
-    let of_targets = preflight::check_targets(args, &group, &report)?;
-    report.warnings.extend(of_targets);
-    readers::report_others(args, &group, &plan.failed_groups, &mut report)?;
+    stale::check(args, &group, &plan.failed_groups, &mut report)?;
     drop(group);
     for warning in &report.warnings {
         print_error(escape::line(warning));
     }
     let is_finished = match args.yes {
+        _ if report.error.is_some() => false,
         _ if args.filter.is_set() => send_filtered(args, &plan, &mut report)?,
         true => send(args, plan, json, &mut report)?,
         false => true,
@@ -163,6 +169,9 @@ pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> 
         print_json(&report)?;
     } else {
         print_text(&report.to_text())?;
+    }
+    if let Some(error) = &report.error {
+        print_error(escape::line(&error.detail));
     }
     Ok(if is_finished && report.hidden.is_empty() {
         exit::SUCCESS
@@ -247,11 +256,15 @@ fn plan_replay(args: &Args, group: &Group) -> Result<(ReplayPlan, Report), Comma
                 if args.filter.is_set() {
                     plan.selection.entry(pass).or_default().push(record);
                 }
-                let to = args.outputs.to.clone().unwrap_or(dead_letter.story.topic);
-                plan.failed_groups
-                    .entry(to.clone())
-                    .or_default()
-                    .insert(dead_letter.story.group);
+                let to = args.outputs.destination(&dead_letter).to_owned();
+                let story = dead_letter.story;
+                // The readers of another topic have not seen the record.
+                if to == story.topic && !story.other_cluster {
+                    plan.failed_groups
+                        .entry(story.topic)
+                        .or_default()
+                        .insert(story.group);
+                }
                 *report.topics.entry(to).or_default() += 1;
             }
             Err(_) => report.others += 1,
@@ -455,6 +468,10 @@ fn replay_record(dlq_record: &Record, pass: Pass, outputs: &OutputOptions) -> Ou
 }
 
 impl OutputOptions {
+    fn destination<'a>(&'a self, dead_letter: &'a DeadLetter<'_>) -> &'a str {
+        self.to.as_ref().unwrap_or(&dead_letter.story.topic)
+    }
+
     /// Returns the original record, addressed to its source topic or to --to.
     fn output(&self, mut dead_letter: DeadLetter<'_>) -> Output {
         if self.keep_identity {

@@ -2,8 +2,8 @@
 
 use keyway::group::{Group, Liveness};
 
-use super::{Args, Report};
-use crate::cluster::{CommandError, compaction};
+use super::Args;
+use crate::cluster::CommandError;
 use crate::output::error::CliError;
 
 /// Rejects a group that belongs to an application. A replay would rebalance it, leave commits in it, and resend what the real
@@ -54,32 +54,6 @@ pub(super) fn check_cluster(args: &Args, from_other_cluster: u64) -> Result<(), 
              choose a topic of this cluster with --to"
         )),
     })
-}
-
-/// Rejects a compacted `--to`, and returns warnings about the destination topics.
-///
-/// A record's original topic may legitimately be compacted, so that is only a warning.
-pub(super) fn check_targets(
-    args: &Args,
-    group: &Group,
-    report: &Report,
-) -> Result<Vec<String>, CommandError> {
-    if args.allow_compacted {
-        return Ok(Vec::new());
-    }
-    if let Some(to) = &args.outputs.to {
-        let unchecked = compaction::check_target(group, to, ", or pass --allow-compacted")?;
-        return Ok(Vec::from_iter(unchecked));
-    }
-    let mut warnings = Vec::new();
-    for topic in report.topics.keys() {
-        if compaction::is_compacted(group, topic)? == Some(true) {
-            warnings.push(format!(
-                "Topic {topic} is compacted: a replayed record replaces newer values of its key, and only the last one of a key may be read."
-            ));
-        }
-    }
-    Ok(warnings)
 }
 
 /// A first replay can't be told from one whose progress has expired.

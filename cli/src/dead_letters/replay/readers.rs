@@ -1,63 +1,89 @@
 //! Finds the other groups that read a replay's topics. They get its records too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
-use keyway::group::Group;
+use keyway::group::GroupError;
 
-use super::{Args, Report};
-use crate::cluster::CommandError;
+use crate::cluster::AdminClients;
 use crate::cluster::groups::query_each;
 
-/// For each destination topic, the groups that gave its records up.
+/// For each topic to which records return, the groups that gave them up.
 pub(super) type FailedGroups = BTreeMap<String, BTreeSet<Option<String>>>;
 
-/// Adds the groups to the report that will read records which they have not given up.
-///
-/// This only warns, so it neither fails for lack of an ACL, nor starts a query after `--timeout`.
-pub(super) fn report_others(
-    args: &Args,
-    progress: &Group,
+/// A name that only an ACL for all groups covers. Brokers silently omit the groups that a client may not describe, so
+/// their list counts as complete only if this one can be described.
+const ANY_GROUP: &str = "~any-group";
+
+/// The groups that will read records which they have not given up.
+#[derive(Debug, Default)]
+pub(super) struct Readers {
+    /// Their names, sorted.
+    pub(super) names: Vec<String>,
+    /// Why there may be more.
+    pub(super) incomplete: Option<String>,
+}
+
+/// Queries the cluster's groups, until one query fails or `max_time` has passed.
+pub(super) fn find_others(
+    clients: &AdminClients,
     failed: &FailedGroups,
-    report: &mut Report,
-) -> Result<(), CommandError> {
+    max_time: Option<Duration>,
+) -> Readers {
     if failed.is_empty() {
-        return Ok(());
+        return Readers::default();
     }
-    let target = &args.topic_args.target;
-    let (clients, started) = (target.admin_clients()?, Instant::now());
-    let names = progress.all_groups().unwrap_or_else(|error| {
-        report.warnings.push(format!(
-            "Other groups may get these records too. They can't be listed: {error}"
-        ));
+    let (started, incomplete) = (Instant::now(), OnceLock::new());
+    let groups = clients.cluster().and_then(|cluster| cluster.all_groups());
+    let groups = groups.unwrap_or_else(|error| {
+        incomplete.get_or_init(|| error.to_string());
         Vec::new()
     });
-    let results = query_each(&names, |name| {
-        let group = (started.elapsed() < target.timeout()).then(|| clients.group(name))?;
-        let topics = group.ok()?.topics().ok()?;
+    let others = query_each(&groups, |name| {
+        if max_time.is_some_and(|max| started.elapsed() >= max) {
+            incomplete.get_or_init(|| "not all were queried within --timeout".to_owned());
+        }
+        if incomplete.get().is_some() {
+            return None;
+        }
+        let topics = topics_of(clients, name)
+            .inspect_err(|error| _ = incomplete.set(format!("group {name}: {error}")))
+            .ok()?;
         let mut senders = topics
             .iter()
             .filter_map(|topic| failed.get(topic))
             .flatten();
-        Some(
-            senders
-                .any(|sender| sender.as_deref() != Some(name))
-                .then(|| name.to_owned()),
-        )
+        senders
+            .any(|sender| sender.as_deref() != Some(name))
+            .then(|| name.to_owned())
     });
-    let unknown = results.iter().filter(|result| result.is_none()).count();
-    report.other_groups = results.into_iter().flatten().flatten().collect();
-    report.other_groups.sort();
-    if !report.other_groups.is_empty() {
-        report.warnings.push(format!(
-            "These groups get the records too, although they did not give them up: {}. To avoid that, replay with --to to a topic that only your service reads.",
-            report.other_groups.join(", ")
-        ));
+    let mut names = Vec::from_iter(others.into_iter().flatten());
+    names.sort();
+    Readers {
+        names,
+        incomplete: incomplete
+            .into_inner()
+            .or_else(|| check_all_visible(clients).err()),
     }
-    if unknown > 0 {
-        report.warnings.push(format!(
-            "{unknown} group(s) could not be queried within --timeout, and may get these records too."
-        ));
+}
+
+/// Returns the topics in which a group has commits, or has members that may not have committed yet.
+fn topics_of(clients: &AdminClients, name: &str) -> Result<Vec<String>, GroupError> {
+    let group = clients.group(name)?;
+    let members = group.state()?.assignments;
+    let assigned = members.iter().flat_map(|member| &member.partitions);
+    let mut topics = group.topics()?;
+    topics.extend(assigned.map(|partition| partition.topic.to_string()));
+    Ok(topics)
+}
+
+fn check_all_visible(clients: &AdminClients) -> Result<(), String> {
+    match clients.group(ANY_GROUP).and_then(|group| group.state()) {
+        Ok(_) => Ok(()),
+        Err(GroupError::Refused { .. }) => {
+            Err("this client lacks the Describe ACL for all groups".to_owned())
+        }
+        Err(error) => Err(error.to_string()),
     }
-    Ok(())
 }

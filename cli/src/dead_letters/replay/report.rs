@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::dead_letters::HiddenOffset;
-use crate::output::escape;
+use crate::output::{NamedError, escape};
 
 /// The command's output.
 #[derive(Debug, Default, Serialize)]
@@ -23,6 +23,9 @@ pub(super) struct Report {
     pub(super) hidden: Vec<HiddenOffset>,
     pub(super) other_groups: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// Why nothing is sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) error: Option<NamedError>,
 }
 
 impl Report {
@@ -52,6 +55,9 @@ impl Report {
                     } else {
                     "The records get new idempotency keys, unless an earlier replay kept them. If a failed attempt may have taken effect, as after a timeout, add --keep-identity\n"
                     });
+        }
+        if self.error.is_some() {
+            return text;
         }
         if self.dry_run {
             text.push_str(&format!(
