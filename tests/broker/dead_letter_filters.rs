@@ -1,6 +1,7 @@
 //! `keyway dead-letters` with summaries, filters and rate limits. A replay needs a real group coordinator.
 
 mod stale;
+mod timestamps;
 
 use std::time::{Duration, Instant};
 

@@ -6,6 +6,7 @@ pub(crate) mod members;
 pub(crate) mod monitor;
 pub(crate) mod polling;
 pub(crate) mod position;
+pub(crate) mod retention;
 pub(crate) mod status;
 pub(crate) mod topic_ids;
 

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, OpenTransactions, Sender};
-use keyway::{Rate, Record};
+use keyway::{Output, Rate, Record};
 use keyway_offsets::OffsetRange;
 
 use super::commits::ProgressCommits;
+use super::outputs::Outputs;
 use super::{Args, Pass, Report};
 use crate::cluster::CommandError;
 use crate::cluster::position::offset;
@@ -91,6 +92,7 @@ impl<'a> Replay<'a> {
     /// Sends the dead letters. Returns false if a signal interrupted it.
     pub(super) fn send(
         self,
+        outputs: &Outputs,
         signals: &Receiver<Signal>,
         report: &mut Report,
     ) -> Result<bool, CommandError> {
@@ -126,7 +128,9 @@ impl<'a> Replay<'a> {
             if signals.recv_timeout(wait.unwrap_or_default()).is_ok() {
                 should_continue = Ok(false);
             } else if let Some(Ok(dead_letter)) = dead_letter {
-                should_continue = sending.send(dlq_record, &dead_letter, args).map(|()| true);
+                should_continue = sending
+                    .send(dlq_record, &outputs.output(dead_letter))
+                    .map(|()| true);
                 report.replayed += 1;
             }
             match should_continue {
@@ -159,14 +163,8 @@ struct ReplaySender<'a> {
 }
 
 impl ReplaySender<'_> {
-    fn send(
-        &mut self,
-        dlq_record: &Record,
-        dead_letter: &DeadLetter<'_>,
-        args: &Args,
-    ) -> Result<(), CommandError> {
-        self.sender
-            .send(&args.outputs.output(dead_letter.clone()))?;
+    fn send(&mut self, dlq_record: &Record, output: &Output) -> Result<(), CommandError> {
+        self.sender.send(output)?;
         self.uncommitted.push(dlq_record);
         if self.committed_at.elapsed() >= COMMIT_INTERVAL {
             self.commit()?;

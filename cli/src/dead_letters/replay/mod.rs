@@ -14,12 +14,14 @@
 
 mod commits;
 mod filtered;
+mod outputs;
 mod preflight;
 mod readers;
 mod report;
 mod stale;
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -29,9 +31,10 @@ use std::time::Duration;
 
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, GroupError, OpenTransactions};
-use keyway::{Outcome, Output, Rate, Record, Status, TopicPartition};
+use keyway::{Outcome, Rate, Record, Status, TopicPartition};
 
 use self::filtered::{Replay, Selection};
+use self::outputs::{OutputOptions, Outputs, Timestamps};
 use self::report::Report;
 use super::filter::Filter;
 use super::progress::{Pass, committed, default_group, is_complete};
@@ -59,6 +62,7 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// Send the records of a dead-letter topic back to their original topics. This is a dry run unless --yes is given
 ///
 /// A record is sent with its original key, value, headers and timestamp. Only the failure headers are removed.
+/// It gets the current time instead if less than a day of its topic's retention is left, or a tenth if that is shorter.
 /// keyway.dlq.replays counts its replays, and keyway.replay names the group that gave it up.
 /// The dead letters stay in the topic. Dead letters that arrive after the start
 /// are not sent. A record that was replayed before and failed again is skipped, unless --again is given.
@@ -75,7 +79,7 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// a filtered replay.
 ///
 /// Prints {"topic":..,"group":..,"dry_run":..,"letters":N,"replayed_before":N,"others":N,"topics":{"orders":N,..},
-/// "keep_identity":..,"replayed":N,"hidden":[{"partition":..,"offset":..}],"other_groups":[..],"warnings":[..]}.
+/// "keep_identity":..,"new_timestamps":N,"replayed":N,"hidden":[{"partition":..,"offset":..}],"other_groups":[..],"warnings":[..]}.
 ///
 /// "letters" is the number of records to send, and "topics" their destinations. "replayed_before" were skipped because
 /// they had already been replayed. "others" are records in the topic that are not dead letters. "hidden" are the
@@ -123,19 +127,6 @@ pub(crate) struct Args {
     yes: bool,
 }
 
-// How a dead letter becomes a record again.
-#[derive(Clone, Debug, clap::Args)]
-struct OutputOptions {
-    /// Send the records to this topic instead. Their keys decide the partition. Receipts take them for new records
-    #[arg(long, value_name = "TOPIC")]
-    to: Option<String>,
-
-    /// Give each record the idempotency key that it had before, also in later replays. Use it if a failed attempt may have
-    /// taken effect, as after a timeout. Don't use it if the service remembers rejections by that key
-    #[arg(long)]
-    keep_identity: bool,
-}
-
 /// The dead letters that a replay has to send.
 #[derive(Debug, Default)]
 struct ReplayPlan {
@@ -146,23 +137,25 @@ struct ReplayPlan {
     /// The offsets of the dead letters that each pass has to send, if filters are set.
     selection: BTreeMap<Pass, Selection>,
     failed_groups: readers::FailedGroups,
+    timestamps: Timestamps,
     /// The number of dead letters to send whose records came from another cluster.
     from_other_cluster: u64,
 }
 
 pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let group = open_progress_group(args)?;
-    let (plan, mut report) = plan_replay(args, &group)?;
+    let (mut plan, mut report) = plan_replay(args, &group)?;
     preflight::check_cluster(args, plan.from_other_cluster)?;
     stale::check(args, &group, &plan.failed_groups, &mut report)?;
+    let outputs = Outputs::prepare(args, &group, mem::take(&mut plan.timestamps), &mut report)?;
     drop(group);
     for warning in &report.warnings {
         print_error(escape::line(warning));
     }
     let is_finished = match args.yes {
         _ if report.error.is_some() => false,
-        _ if args.filter.is_set() => send_filtered(args, &plan, &mut report)?,
-        true => send(args, plan, json, &mut report)?,
+        _ if args.filter.is_set() => send_filtered(args, &plan, &outputs, &mut report)?,
+        true => send(args, plan, &outputs, json, &mut report)?,
         false => true,
     };
     if json {
@@ -265,6 +258,10 @@ fn plan_replay(args: &Args, group: &Group) -> Result<(ReplayPlan, Report), Comma
                         .or_default()
                         .insert(story.group);
                 }
+                plan.timestamps
+                    .entry(to.clone())
+                    .or_default()
+                    .extend(story.timestamp);
                 *report.topics.entry(to).or_default() += 1;
             }
             Err(_) => report.others += 1,
@@ -311,6 +308,7 @@ fn ends(group: &Group, partitions: &[TopicPartition]) -> Result<BTreeMap<i32, i6
 fn send_filtered(
     args: &Args,
     plan: &ReplayPlan,
+    outputs: &Outputs,
     report: &mut Report,
 ) -> Result<bool, CommandError> {
     let passes = plan
@@ -321,7 +319,7 @@ fn send_filtered(
     if args.yes {
         let signals = polling::signals()?;
         for pass in passes {
-            if !pass.send(&signals, report)? {
+            if !pass.send(outputs, &signals, report)? {
                 return Ok(false);
             }
         }
@@ -333,13 +331,14 @@ fn send_filtered(
 fn send(
     args: &Args,
     plan: ReplayPlan,
+    outputs: &Outputs,
     json: bool,
     report: &mut Report,
 ) -> Result<bool, CommandError> {
     let signals = polling::signals()?;
     let plan = Arc::new(plan);
     for pass in plan.letters.keys() {
-        if !send_pass(args, *pass, &plan, &signals, json, report)? {
+        if !send_pass(args, *pass, &plan, outputs.clone(), &signals, json, report)? {
             return Ok(false);
         }
     }
@@ -350,6 +349,7 @@ fn send_pass(
     args: &Args,
     pass: Pass,
     plan: &Arc<ReplayPlan>,
+    outputs: Outputs,
     signals: &Receiver<Signal>,
     json: bool,
     report: &mut Report,
@@ -357,7 +357,6 @@ fn send_pass(
     let replayed = Arc::new(AtomicU64::new(0));
     let group = pass.group(&report.group);
     let (lane_plan, handler_plan) = (Arc::clone(plan), Arc::clone(plan));
-    let outputs = args.outputs.clone();
     let mut builder = args.topic_args.target.connection_named(&group)?.builder();
     if let Some(rate) = args.rate {
         builder = builder.rate(rate);
@@ -447,7 +446,7 @@ const MAX_WARNINGS: u64 = 10;
 
 static WARNING_COUNT: AtomicU64 = AtomicU64::new(0);
 
-fn replay_record(dlq_record: &Record, pass: Pass, outputs: &OutputOptions) -> Outcome {
+fn replay_record(dlq_record: &Record, pass: Pass, outputs: &Outputs) -> Outcome {
     match DeadLetter::open(dlq_record) {
         Ok(dead_letter) if Pass::of(&dead_letter) != pass => Outcome::Skip,
         Ok(dead_letter) => outputs.output(dead_letter).into(),
@@ -463,23 +462,6 @@ fn replay_record(dlq_record: &Record, pass: Pass, outputs: &OutputOptions) -> Ou
                 );
             }
             Outcome::Skip
-        }
-    }
-}
-
-impl OutputOptions {
-    fn destination<'a>(&'a self, dead_letter: &'a DeadLetter<'_>) -> &'a str {
-        self.to.as_ref().unwrap_or(&dead_letter.story.topic)
-    }
-
-    /// Returns the original record, addressed to its source topic or to --to.
-    fn output(&self, mut dead_letter: DeadLetter<'_>) -> Output {
-        if self.keep_identity {
-            dead_letter = dead_letter.keep_identity();
-        }
-        match &self.to {
-            Some(topic) => dead_letter.replay_to(topic),
-            None => dead_letter.replay(),
         }
     }
 }

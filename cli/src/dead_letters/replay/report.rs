@@ -19,6 +19,7 @@ pub(super) struct Report {
     pub(super) filtered_out: u64,
     pub(super) others: u64,
     pub(super) topics: BTreeMap<String, u64>,
+    pub(super) new_timestamps: u64,
     pub(super) replayed: u64,
     pub(super) hidden: Vec<HiddenOffset>,
     pub(super) other_groups: Vec<String>,
@@ -49,6 +50,12 @@ impl Report {
                 self.replayed_before
             ));
         }
+        if self.new_timestamps > 0 {
+            text.push_str(&format!(
+                "{} with the current time as their timestamp, since retention would soon delete them\n",
+                self.new_timestamps
+            ));
+        }
         if self.dry_run && self.letters > 0 {
             text.push_str(if self.keep_identity {
                     "The records keep their idempotency keys, also in later replays. If the service remembers rejections by that key, omit --keep-identity\n"
@@ -77,6 +84,20 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dry_run_mentions_new_timestamps() {
+        let text = |new_timestamps| {
+            Report {
+                dry_run: true,
+                new_timestamps,
+                ..Report::default()
+            }
+            .to_text()
+        };
+        assert!(text(2).contains("2 with the current time"));
+        assert!(!text(0).contains("current time"));
+    }
 
     #[test]
     fn dry_run_advises_on_identity() {
