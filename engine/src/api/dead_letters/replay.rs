@@ -25,6 +25,8 @@ impl DeadLetter<'_> {
 
     /// Returns the same as [`DeadLetter::output`], and adds 1 to the number in the header `keyway.dlq.replays`.
     /// The header `keyway.replay` names the group that gave the record up, so that other groups' receipts skip it.
+    ///
+    /// Retention goes by the record's timestamp. Give a record that is nearly as old as that a new one with [`Output::timestamp`].
     pub fn replay(&self) -> Output {
         let mut output = self.with_replay_count(DeadLetter::output);
         if let Some(mark) = self.replay_mark() {
