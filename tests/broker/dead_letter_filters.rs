@@ -76,12 +76,15 @@ impl DlqFixture {
             ..
         } = &self.world;
         let place = ["-b", cluster.bootstrap(), "-t", topic];
+        // The default of 10 s is too short for a broker that all tests share.
+        let timeout = (!line.contains("--timeout")).then_some("--timeout=60s");
         let has_progress = !line.starts_with("show") && !line.contains("--progress-group");
         let progress = has_progress.then_some(["--progress-group", group]);
         ["dead-letters"]
             .into_iter()
             .chain(line.split(' '))
             .chain(place)
+            .chain(timeout)
             .chain(progress.into_iter().flatten())
             .collect()
     }
@@ -189,7 +192,10 @@ fn filtered_replays_send_each_dead_letter_once() {
         [&dry["letters"], &dry["filtered_out"], &dry["replayed"]],
         [300, 100, 0]
     );
-    let slow = Running::start(&dlq.arguments("replay --error 503 --rate 2/s --yes"));
+    // With the flag, the timeout also bounds the search for other readers.
+    let slow = Running::start(
+        &dlq.arguments("replay --error 503 --rate 2/s --allow-stale --timeout 10s --yes"),
+    );
     wait::until("a commit", STEP_TIMEOUT, || dlq.world.committed().pop());
     slow.signal("INT");
     assert_eq!(slow.join(STEP_TIMEOUT).code(), Some(1));
@@ -237,7 +243,7 @@ fn oversized_selection_needs_no_commit_flag() {
 fn replay(dlq: &DlqFixture, options: &str) -> JsonOutput {
     let World { cluster, topic, .. } = &dlq.world;
     let line = format!(
-        "dead-letters replay -b {} -t {topic} {options}",
+        "dead-letters replay -b {} -t {topic} --timeout 60s {options}",
         cluster.bootstrap()
     );
     run_json(&line.split(' ').collect::<Vec<_>>())
@@ -276,7 +282,7 @@ fn replay_rejects_a_group_with_other_commits() {
     // The flag overrides a service's properties.
     let done = replay(
         &dlq,
-        &format!("-Xgroup.id={group} --progress-group {own} --yes"),
+        &format!("-Xgroup.id={group} --progress-group {own} --allow-stale --yes"),
     );
     assert_eq!(
         (done.code, dlq.replayed_values()),

@@ -144,7 +144,8 @@ fn dead_lettering(cluster: &Cluster, topic: &str, dead: DeadLetters) -> Engine {
 
 fn dead_letters(cluster: &Cluster, verb: &str, topic: &str, more: &[&str]) -> JsonOutput {
     let mut arguments = vec!["dead-letters", verb, "--brokers", cluster.bootstrap()];
-    arguments.extend(["--topic", topic]);
+    // The default of 10 s is too short for a broker that all tests share.
+    arguments.extend(["--topic", topic, "--timeout", "60s"]);
     arguments.extend(more);
     run_json(&arguments)
 }

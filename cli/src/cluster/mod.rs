@@ -107,13 +107,6 @@ impl Target {
             .open(self.timeout(), transactions)?)
     }
 
-    pub(crate) fn admin_clients(&self) -> Result<AdminClients, CommandError> {
-        Ok(AdminClients {
-            connection: self.connection_named(ADMIN_GROUP)?,
-            timeout: self.timeout(),
-        })
-    }
-
     /// Returns the connection for `group`, ignoring the group given in the options.
     pub(crate) fn connection_named(&self, group: &str) -> Result<Connection, CommandError> {
         Ok(self.connection(Some(group))?.with_group(group))

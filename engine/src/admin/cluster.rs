@@ -21,6 +21,18 @@ impl Group {
         Ok(names)
     }
 
+    /// Returns the topics in which another group has committed offsets or assigned partitions, sorted. Unlike
+    /// [`Group::topics`], this needs no client for each group.
+    ///
+    /// # Errors
+    /// When the request times out, or the client is not authorized to describe that group.
+    pub fn topics_read_by(&self, group: &str) -> Result<Vec<String>, GroupError> {
+        let group = group.to_owned();
+        let request = move |admin: &AdminClient, remaining| admin.topics_read_by(&group, remaining);
+        self.query(CLUSTER, "the group's topics", request)
+            .map(Vec::from_iter)
+    }
+
     /// Connects with a second client and returns whether the brokers fence transactions by group generation; `None` if
     /// they don't list `TxnOffsetCommit`.
     #[cfg(any(test, feature = "serde"))]

@@ -50,6 +50,8 @@ pub(crate) struct AdminClient {
     request_token: Option<TokenRequester>,
     errors: Mutex<AsyncErrors>,
     coordinator: Coordinator,
+    /// The brokers to ask about other groups. Looking them up lists all topics, which is too costly for each group.
+    known_brokers: Mutex<Option<Vec<i32>>>,
 }
 
 /// Requests a token from the application's provider, without waiting for it.
@@ -126,6 +128,7 @@ impl AdminClient {
             request_token,
             errors: Mutex::default(),
             coordinator: Coordinator::default(),
+            known_brokers: Mutex::default(),
         })
     }
 
@@ -204,6 +207,34 @@ impl AdminClient {
     ) -> Result<Option<BTreeSet<String>>, ClientError> {
         self.coordinator
             .committed_topics(self.client(), self.group_id(), timeout)
+    }
+
+    /// Returns the topics in which any group has committed offsets or assigned partitions.
+    pub(crate) fn topics_read_by(
+        &self,
+        group: &str,
+        timeout: Duration,
+    ) -> Result<BTreeSet<String>, ClientError> {
+        let start = Instant::now();
+        let remaining = || timeout.saturating_sub(start.elapsed());
+        let known = || {
+            self.known_brokers
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let brokers = known().clone();
+        let brokers = brokers.map_or_else(|| self.broker_ids(timeout), Ok)?;
+        *known() = Some(brokers.clone());
+        let coordinator = Coordinator::among(brokers);
+        let described = coordinator.describe(self.client(), group, false, remaining());
+        // The coordinator may be a new broker.
+        let members = described.inspect_err(|_| *known() = None)?.assignments;
+        let mut topics = coordinator
+            .committed_topics(self.client(), group, remaining())?
+            .unwrap_or_default();
+        let assigned = members.iter().flat_map(|member| &member.partitions);
+        topics.extend(assigned.map(|partition| partition.topic.to_string()));
+        Ok(topics)
     }
 
     /// Fetches this client's authorized operations on the group from the coordinator.

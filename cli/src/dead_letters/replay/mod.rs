@@ -38,7 +38,7 @@ use self::outputs::{OutputOptions, Outputs, Timestamps};
 use self::report::Report;
 use super::filter::Filter;
 use super::progress::{Pass, committed, default_group, is_complete};
-use super::{TopicArgs, for_each_record};
+use super::{READER_GROUP, TopicArgs, for_each_record};
 
 use crate::cluster::{CommandError, polling};
 use crate::output::error::CliError;
@@ -145,10 +145,16 @@ struct ReplayPlan {
 pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let group = open_progress_group(args)?;
     let (mut plan, mut report) = plan_replay(args, &group)?;
-    preflight::check_cluster(args, plan.from_other_cluster)?;
-    stale::check(args, &group, &plan.failed_groups, &mut report)?;
-    let outputs = Outputs::prepare(args, &group, mem::take(&mut plan.timestamps), &mut report)?;
+    // The client that has read the topic may still fetch, which delays each other request on its connections.
     drop(group);
+    preflight::check_cluster(args, plan.from_other_cluster)?;
+    let cluster = args
+        .topic_args
+        .target
+        .open_named(READER_GROUP, OpenTransactions::LookPast)?;
+    stale::check(args, &cluster, &plan.failed_groups, &mut report);
+    let outputs = Outputs::prepare(args, &cluster, mem::take(&mut plan.timestamps), &mut report)?;
+    drop(cluster);
     for warning in &report.warnings {
         print_error(escape::line(warning));
     }

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use keyway::group::GroupError;
+use keyway::group::{Group, GroupError};
 
-use crate::cluster::AdminClients;
 use crate::cluster::groups::query_each;
 
 /// For each topic to which records return, the groups that gave them up.
@@ -15,6 +14,10 @@ pub(super) type FailedGroups = BTreeMap<String, BTreeSet<Option<String>>>;
 /// A name that only an ACL for all groups covers. Brokers silently omit the groups that a client may not describe, so
 /// their list counts as complete only if this one can be described.
 const ANY_GROUP: &str = "~any-group";
+
+/// How many groups are queried at once. A broker serves a connection's requests in order, so more would use up each
+/// other's timeout.
+const MAX_IN_FLIGHT: usize = 4;
 
 /// The groups that will read records which they have not given up.
 #[derive(Debug, Default)]
@@ -27,7 +30,7 @@ pub(super) struct Readers {
 
 /// Queries the cluster's groups, until one query fails or `max_time` has passed.
 pub(super) fn find_others(
-    clients: &AdminClients,
+    cluster: &Group,
     failed: &FailedGroups,
     max_time: Option<Duration>,
 ) -> Readers {
@@ -35,19 +38,19 @@ pub(super) fn find_others(
         return Readers::default();
     }
     let (started, incomplete) = (Instant::now(), OnceLock::new());
-    let groups = clients.cluster().and_then(|cluster| cluster.all_groups());
-    let groups = groups.unwrap_or_else(|error| {
+    let groups = cluster.all_groups().unwrap_or_else(|error| {
         incomplete.get_or_init(|| error.to_string());
         Vec::new()
     });
-    let others = query_each(&groups, |name| {
+    let query = |name: &str| {
         if max_time.is_some_and(|max| started.elapsed() >= max) {
             incomplete.get_or_init(|| "not all were queried within --timeout".to_owned());
         }
         if incomplete.get().is_some() {
             return None;
         }
-        let topics = topics_of(clients, name)
+        let topics = cluster
+            .topics_read_by(name)
             .inspect_err(|error| _ = incomplete.set(format!("group {name}: {error}")))
             .ok()?;
         let mut senders = topics
@@ -57,29 +60,22 @@ pub(super) fn find_others(
         senders
             .any(|sender| sender.as_deref() != Some(name))
             .then(|| name.to_owned())
-    });
-    let mut names = Vec::from_iter(others.into_iter().flatten());
+    };
+    let others = groups
+        .chunks(MAX_IN_FLIGHT)
+        .flat_map(|names| query_each(names, query));
+    let mut names = Vec::from_iter(others.flatten());
     names.sort();
     Readers {
         names,
         incomplete: incomplete
             .into_inner()
-            .or_else(|| check_all_visible(clients).err()),
+            .or_else(|| check_all_visible(cluster).err()),
     }
 }
 
-/// Returns the topics in which a group has commits, or has members that may not have committed yet.
-fn topics_of(clients: &AdminClients, name: &str) -> Result<Vec<String>, GroupError> {
-    let group = clients.group(name)?;
-    let members = group.state()?.assignments;
-    let assigned = members.iter().flat_map(|member| &member.partitions);
-    let mut topics = group.topics()?;
-    topics.extend(assigned.map(|partition| partition.topic.to_string()));
-    Ok(topics)
-}
-
-fn check_all_visible(clients: &AdminClients) -> Result<(), String> {
-    match clients.group(ANY_GROUP).and_then(|group| group.state()) {
+fn check_all_visible(cluster: &Group) -> Result<(), String> {
+    match cluster.topics_read_by(ANY_GROUP) {
         Ok(_) => Ok(()),
         Err(GroupError::Refused { .. }) => {
             Err("this client lacks the Describe ACL for all groups".to_owned())

@@ -7,29 +7,23 @@ use keyway::group::Group;
 
 use super::readers::{self, FailedGroups};
 use super::{Args, Report};
-use crate::cluster::{CommandError, compaction};
+use crate::cluster::compaction;
 use crate::output::NamedError;
 
 /// The error's name if a check could not be made.
 const UNCHECKED: &str = "unchecked";
 
 /// Adds what the checks find to the report: as its error, or with `--allow-stale` as warnings.
-pub(super) fn check(
-    args: &Args,
-    progress: &Group,
-    failed: &FailedGroups,
-    report: &mut Report,
-) -> Result<(), CommandError> {
+pub(super) fn check(args: &Args, cluster: &Group, failed: &FailedGroups, report: &mut Report) {
     let mut findings = Vec::from_iter(
         report
             .topics
             .keys()
-            .filter_map(|topic| check_compaction(progress, topic)),
+            .filter_map(|topic| check_compaction(cluster, topic)),
     );
-    let target = &args.topic_args.target;
     // A mere warning is not worth a long wait in a cluster with many groups.
-    let max_time = args.allow_stale.then(|| target.timeout());
-    let readers = readers::find_others(&target.admin_clients()?, failed, max_time);
+    let max_time = args.allow_stale.then(|| args.topic_args.target.timeout());
+    let readers = readers::find_others(cluster, failed, max_time);
     if !readers.names.is_empty() {
         let detail = format!(
             "These groups get the records too, although they did not give them up, and can end on older values: {}.",
@@ -57,7 +51,6 @@ pub(super) fn check(
         );
         report.error = Some(NamedError::new(name, detail));
     }
-    Ok(())
 }
 
 fn check_compaction(group: &Group, topic: &str) -> Option<NamedError> {

@@ -22,11 +22,24 @@ const UNSUPPORTED: [i32; 2] = [
     Rd::RD_KAFKA_RESP_ERR_UNSUPPORTED_VERSION as i32,
 ];
 
-/// The id of the broker that last described the group. Clones share it.
+/// Finds and remembers a group's coordinator.
 #[derive(Clone, Default)]
-pub(crate) struct Coordinator(Arc<Mutex<Option<i32>>>);
+pub(crate) struct Coordinator {
+    /// The id of the broker that last described the group. Clones share it.
+    cached: Arc<Mutex<Option<i32>>>,
+    /// The brokers to ask; `None` to look them up each time.
+    brokers: Option<Vec<i32>>,
+}
 
 impl Coordinator {
+    /// Returns one that asks these brokers.
+    pub(super) fn among(brokers: Vec<i32>) -> Self {
+        Self {
+            brokers: Some(brokers),
+            ..Self::default()
+        }
+    }
+
     /// Returns the group's description. A transient error can come before the timeout, if every broker has replied with one.
     pub(super) fn describe(
         &self,
@@ -46,9 +59,10 @@ impl Coordinator {
         let mut cached = self.replace(None);
         loop {
             let is_broadcast = cached.is_none();
-            let brokers = match cached.take() {
-                Some(broker) => vec![broker],
-                None => client.broker_ids(remaining()).map_err(ClientError::of)?,
+            let brokers = match (cached.take(), &self.brokers) {
+                (Some(broker), _) => vec![broker],
+                (None, Some(brokers)) => brokers.clone(),
+                (None, None) => client.broker_ids(remaining()).map_err(ClientError::of)?,
             };
             for broker in brokers {
                 if in_flight.insert(broker) {
@@ -116,7 +130,7 @@ impl Coordinator {
     }
 
     fn replace(&self, broker: Option<i32>) -> Option<i32> {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut cached, broker)
     }
 }
