@@ -246,3 +246,22 @@ fn park_rejects_a_compacted_topic() {
         );
     }
 }
+
+#[test]
+fn expiring_copy_gets_the_current_time() {
+    const IN_2020: i64 = 1_577_836_800_000;
+    let world = World::new(1);
+    world.produce((0..10).map(|n| Record {
+        timestamp: (n == 0).then_some(IN_2020),
+        ..Record::default()
+    }));
+    let cluster = world.cluster;
+    cluster
+        .commit_as_other_program(&world.group, &world.topic, 0, 0, b"bAAK5gMA")
+        .expect("the group has no members");
+    let retry = retry_topic(&world, &[("retention.ms", "604800000")]);
+    assert_eq!(group(&world, "park", &["--to", &retry, "--yes"]).code, 0);
+    let (originals, copies) = (cluster.read(&world.topic), cluster.read(&retry));
+    assert!(copies[0].timestamp >= originals[9].timestamp, "{copies:?}");
+    assert_eq!(copies[1].timestamp, originals[3].timestamp);
+}

@@ -14,20 +14,15 @@ pub(crate) fn is_compacted(group: &Group, topic: &str) -> Result<Option<bool>, G
     }
 }
 
-/// Rejects a compacted `--to` topic. Returns a warning if the policy can't be checked. `advice` is appended to the
-/// error.
-pub(crate) fn check_target(
-    group: &Group,
-    topic: &str,
-    advice: &str,
-) -> Result<Option<String>, CommandError> {
+/// Rejects a compacted `--to` topic. Returns a warning if the policy can't be checked.
+pub(crate) fn check_target(group: &Group, topic: &str) -> Result<Option<String>, CommandError> {
     match is_compacted(group, topic)? {
         Some(false) => Ok(None),
         Some(true) => Err(CommandError::Rejected {
             name: "compacted_topic",
             error: CliError::Failed(format!(
                 "nothing was copied: topic {topic} is compacted, so it would keep only the last record of each key. \
-                 Use a topic with cleanup.policy=delete{advice}"
+                 Use a topic with cleanup.policy=delete"
             )),
         }),
         None => Ok(Some(format!(

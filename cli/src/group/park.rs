@@ -19,6 +19,7 @@ use super::{CommandError, Target, print_json, print_text, utf16_len};
 use crate::cluster::position::{
     PartitionPosition, deferring, fetch_positions_checked, offset, remaining_below,
 };
+use crate::cluster::retention::Retention;
 use crate::cluster::{compaction, topic_ids};
 use crate::output::error::CliError;
 use crate::output::exit;
@@ -63,7 +64,7 @@ pub(crate) struct Args {
 const WARNINGS: &[&str] = &[
     "Parked keys lose their ordering guarantee: their later records may run first.",
     "Read the copies with isolation.level=read_committed, which is not Java's default.",
-    "The copies keep their timestamps: the topic's retention has to exceed their age.",
+    "A copy that the topic's retention would soon delete gets the current time.",
 ];
 
 #[derive(Debug, Serialize)]
@@ -106,7 +107,7 @@ pub(super) fn park(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     if group.partitions_of(&args.to)?.is_empty() {
         return Err(CommandError::no_such_topic(&args.to));
     }
-    let unchecked = compaction::check_target(&group, &args.to, "")?;
+    let unchecked = compaction::check_target(&group, &args.to)?;
     if args.yes {
         planned = copy_and_commit(args)?;
     }
@@ -152,6 +153,7 @@ fn plan(group: &Group, args: &Args) -> Result<ParkPlan, CommandError> {
 
 fn copy_and_commit(args: &Args) -> Result<ParkPlan, CommandError> {
     let group = args.target.open(None, OpenTransactions::WaitFor)?;
+    let retention = Retention::of(&group, &args.to)?;
     let default_id = format!("keyway-park.{}", group.id());
     let mut transaction =
         group.transaction(args.transactional_id.as_ref().unwrap_or(&default_id))?;
@@ -171,7 +173,7 @@ fn copy_and_commit(args: &Args) -> Result<ParkPlan, CommandError> {
     });
     let mut copied = Ok(());
     group.read_ranges(&ranges.collect::<Vec<_>>(), |record| {
-        copied = copy(record, &mut plan, &args.to, &mut transaction);
+        copied = copy(record, &mut plan, &args.to, retention, &mut transaction);
         match copied {
             Ok(()) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),
@@ -188,6 +190,7 @@ fn copy(
     record: &Record,
     plan: &mut ParkPlan,
     to: &str,
+    retention: Retention,
     transaction: &mut Transaction<'_>,
 ) -> Result<(), CommandError> {
     let planned = plan.get_mut(&TopicPartition::new(record.topic(), record.partition()));
@@ -203,12 +206,18 @@ fn copy(
         record.partition(),
         record.offset()
     );
-    let copy = Output::copy_of(record, to).map_err(|error| {
+    let mut copy = Output::copy_of(record, to).map_err(|error| {
         let message = format!(
             "{from} can't be copied: {error}. To skip it: keyway group complete --record {from}"
         );
         rejected("headers_unreadable", &message)
     })?;
+    if record
+        .timestamp()
+        .is_some_and(|millis| retention.expires_soon(millis))
+    {
+        copy = copy.timestamp(jiff::Timestamp::now().as_millisecond());
+    }
     transaction.send(&copy.header(ORIGIN_HEADER, from))?;
     planned.parked += 1;
     Ok(())
