@@ -12,7 +12,7 @@ use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::IntoResponse;
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use keyway::testing::MockBroker;
-use keyway::{ClientConfig, Engine, Failure, Keyway, Record, StartAt};
+use keyway::{ClientConfig, Engine, Failure, Keyway, Record};
 use tokio::net::TcpListener;
 use tower::{BoxError, ServiceBuilder, ServiceExt};
 
@@ -48,7 +48,6 @@ async fn main() -> Result<(), BoxError> {
     let engine = Keyway::connect(broker.bootstrap())
         .group("billing")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .async_handler_with(stack, |stack, record| async {
             stack.oneshot(record).await.map_err(Failure::from)
         })

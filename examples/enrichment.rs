@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use keyway::{
     Builder, ClientConfig, CommitMode, DeadLetters, Engine, Exhausted, Failure, Keyway, Output,
-    Record, Retry, StartAt,
+    Record, Retry,
 };
 use keyway_examples::{Cluster, until};
 use serde::{Deserialize, Serialize};
@@ -78,7 +78,6 @@ pub(crate) fn pipeline(
     let names = Arc::new(NameCache::of(directory));
     Keyway::builder(client)
         .topics([orders])
-        .start_at(StartAt::Earliest)
         .commit_mode(CommitMode::Transactional(COMMIT_INTERVAL))
         .concurrency(CONCURRENCY)
         .timeout(LOOKUP_TIMEOUT)

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use keyway::{Builder, Causal, ClientConfig, Engine, Keyway, Ordering, Output, Record, StartAt};
+use keyway::{Builder, Causal, ClientConfig, Engine, Keyway, Ordering, Output, Record};
 use keyway_examples::{Cluster, until};
 use tokio::time::sleep;
 
@@ -61,7 +61,6 @@ pub(crate) fn answering(client: ClientConfig, topics: &Topics) -> Builder {
     let to = Arc::clone(&topics.answers);
     Keyway::builder(client)
         .topics([&*topics.questions])
-        .start_at(StartAt::Earliest)
         .commit_interval(COMMIT_INTERVAL)
         .causal(Causal::default())
         .handler(move |question: &Record| reply(question, &to, "answered"))
@@ -73,7 +72,6 @@ pub(crate) fn moderating(client: ClientConfig, topics: &Topics) -> Builder {
     let answers = Arc::clone(&topics.answers);
     Keyway::builder(client)
         .topics([&*topics.questions, &*topics.answers])
-        .start_at(StartAt::Earliest)
         .commit_interval(COMMIT_INTERVAL)
         .causal(Causal::default())
         .handler(move |post: &Record| {
@@ -101,7 +99,6 @@ pub(crate) fn timeline(
     let (wall, kinds) = (Arc::clone(wall), topics.clone());
     let builder = Keyway::builder(client)
         .topics(topics.all())
-        .start_at(StartAt::Earliest)
         .commit_interval(COMMIT_INTERVAL)
         .ordering(Ordering::Partition)
         .async_handler(move |post: Record| {

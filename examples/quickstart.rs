@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use keyway::causality::{CausalClock, Channel, HEADER, Position};
 use keyway::offsets::{HoleMap, picture};
-use keyway::{Assigned, Causal, Engine, Keyway, Outcome, Record, Rider, RiderState, StartAt};
+use keyway::{Assigned, Causal, Engine, Keyway, Outcome, Record, Rider, RiderState};
 use keyway_examples::{Cluster, Journal, Member, until};
 use tokio::time::sleep;
 
@@ -81,7 +81,6 @@ fn start(cluster: &Cluster, member: Member) -> Result<Engine, Box<dyn Error>> {
     let engine = Keyway::builder(cluster.client())
         .group(cluster.group())
         .topics([cluster.topic()])
-        .start_at(StartAt::Earliest)
         .concurrency(CONCURRENCY)
         .commit_interval(Duration::from_millis(50))
         .defer_keys(true)
@@ -198,7 +197,6 @@ async fn wait_for_a_cause() -> Result<(), Box<dyn Error>> {
     let engine = Keyway::builder(cluster.client())
         .group(cluster.group())
         .topics([cluster.topic(), &answers])
-        .start_at(StartAt::Earliest)
         .causal(Causal::default())
         .async_handler(move |record: Record| async move {
             let key = String::from_utf8_lossy(record.key().unwrap_or_default()).into_owned();
@@ -251,7 +249,6 @@ async fn isolate_a_stuck_key() -> Result<(), Box<dyn Error>> {
     let engine = Keyway::builder(cluster.client())
         .group(cluster.group())
         .topics([cluster.topic()])
-        .start_at(StartAt::Earliest)
         .partition_buffer(BUFFER)
         .retry_delay(Duration::from_millis(100))
         .defer_keys(true)

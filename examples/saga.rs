@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use keyway::causality::{CausalClock, Channel, Position, TopicId};
-use keyway::{Causal, ClientConfig, Engine, Keyway, Record, Retry, StartAt, fetch_topic_id};
+use keyway::{Causal, ClientConfig, Engine, Keyway, Record, Retry, fetch_topic_id};
 use keyway_examples::{Cluster, until};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
@@ -114,7 +114,6 @@ impl View {
         let view = Arc::clone(self);
         let builder = Keyway::builder(client)
             .topics(topics.iter().map(|topic| topic.name.as_str()))
-            .start_at(StartAt::Earliest)
             .retry(Retry::every(Duration::from_millis(200)))
             .causal(causal)
             .handler(move |record: &Record| view.show(record));

@@ -41,7 +41,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use keyway::{
     Builder, Circuit, ClientConfig, DeadLetters, Exhausted, Failure, KeySelector, Keyway, Rate,
-    Record, Retry, StartAt, Tenants, TroubleKind,
+    Record, Retry, Tenants, TroubleKind,
 };
 use keyway_examples::{Cluster, Delivery, Receiver, Reply};
 use tokio::time::sleep;
@@ -86,7 +86,6 @@ pub(crate) fn dispatcher(
     };
     Keyway::builder(client)
         .topics([events])
-        .start_at(StartAt::Earliest)
         .concurrency(CONCURRENCY)
         .timeout(RESPONSE_TIMEOUT)
         .tenants(Tenants::by(KeySelector::KeyPrefix("/".into())).rate(RATE_PER_CUSTOMER))

@@ -24,9 +24,7 @@ use std::time::Duration;
 
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway::rider::read;
-use keyway::{
-    Assigned, ClientConfig, Keyway, Observer, Outcome, Record, Rider, StartAt, TopicPartition,
-};
+use keyway::{Assigned, ClientConfig, Keyway, Observer, Outcome, Record, Rider, TopicPartition};
 use keyway_examples::{Cluster, Seen, Windows};
 use tokio::time::sleep;
 
@@ -74,7 +72,6 @@ async fn count(properties: &[String]) -> Result<(), Box<dyn Error>> {
     let so_far = emitted.clone();
     let engine = Keyway::builder(client)
         .topics([topic])
-        .start_at(StartAt::Earliest)
         .concurrency(CONCURRENCY)
         .commit_interval(Duration::from_millis(50))
         .rider_state(|assigned: &Assigned| {

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
-use keyway::{CommitMode, Keyway, StartAt};
+use keyway::{CommitMode, Keyway};
 use keyway_postgres::{database, ledger};
 use keyway_tests::benchmarks::{numeric_options, print_figures};
 use keyway_tests::cluster::Cluster;
@@ -118,8 +118,7 @@ impl Run {
         let service = Service::new(variant, &self.url, &group, &self.events);
         let mut builder = database::configure(Keyway::builder(self.cluster.client()))
             .group(&group)
-            .topics([&self.topic])
-            .start_at(StartAt::Earliest);
+            .topics([&self.topic]);
         if self.batch > 1 {
             builder = builder.concurrency(BATCH_CONCURRENCY);
         }

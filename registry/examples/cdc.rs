@@ -10,7 +10,7 @@
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use keyway::{ClientConfig, Failure, Keyway, Record, Route, StartAt};
+use keyway::{ClientConfig, Failure, Keyway, Record, Route};
 use keyway_registry::{Avro, Codec, Registry};
 use rusqlite::Connection;
 use serde::Deserialize;
@@ -82,7 +82,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let engine = Keyway::builder(client)
         .group(group)
         .topics([topic])
-        .start_at(StartAt::Earliest)
         .route(Route::async_handler_with(Arc::new(sink), apply))
         .build()?
         .start()?;

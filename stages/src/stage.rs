@@ -203,7 +203,7 @@ impl Stage {
         self
     }
 
-    /// Changes settings of the stage's engine. Unlike a plain engine, it starts at the earliest offset and its
+    /// Changes settings of the stage's engine. Unlike a plain engine, its
     /// concurrency is the number of cores.
     ///
     /// The stage sets these afterwards, so they can't be changed: group, handler, commit mode, `prepare`, and with a

@@ -13,7 +13,7 @@ use keyway::for_stages::{
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
     Builder, ClientConfig, CommitMode, Keyway, Observer, Ordering, Outcome, Output, Reason, Record,
-    StartAt, Status, StopReason, TopicPartition,
+    Status, StopReason, TopicPartition,
 };
 
 use crate::application::Application;
@@ -91,9 +91,6 @@ impl Wiring {
         let mut builder = Keyway::builder(client.clone())
             .concurrency(cores)
             .metric_label("stage", &self.group);
-        if client.get("auto.offset.reset").is_none() {
-            builder = builder.start_at(StartAt::Earliest);
-        }
         for (sink, partitioner) in &stage.partitioners {
             builder = set_partitioner(builder, &application.topic(sink), partitioner.property());
         }

@@ -1,8 +1,8 @@
 //! Start offsets, which are looked up on a real broker and committed immediately.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use keyway::StartAt;
+use keyway::{CommitMode, StartAt};
 use keyway_tests::cluster::Record;
 use keyway_tests::command::run_json;
 use keyway_tests::wait;
@@ -29,6 +29,57 @@ fn earliest_is_the_log_start_offset() {
     world.until_finished(6);
     member.end();
     world.verify(&CLEAN);
+}
+
+/// A group whose offsets have expired, or whose topic was recreated, has no commit either.
+#[test]
+fn default_reads_a_new_group_and_an_added_topic() {
+    let (world, mut added) = (World::new(1), World::new(1));
+    added.group.clone_from(&world.group);
+    world.fill(10, 10);
+    // A log of the last ten minutes would count as new, also with `Latest`.
+    let an_hour_ago = UNIX_EPOCH.elapsed().expect("a time after 1970") - Duration::from_secs(3_600);
+    added.produce((0..10).map(|_| Record {
+        timestamp: i64::try_from(an_hour_ago.as_millis()).ok(),
+        value: Some(b"value".to_vec()),
+        ..Record::default()
+    }));
+    for (last, topics) in [
+        (&world, vec![&*world.topic]),
+        (&added, vec![&*world.topic, &*added.topic]),
+    ] {
+        let member = last.member("m").topics(&topics).start();
+        until_committed(last, 10);
+        assert_eq!(member.end().records, 10, "{topics:?}");
+    }
+}
+
+#[test]
+fn group_that_started_at_the_end_replays_nothing() {
+    let interval = Duration::from_secs(3_600);
+    for mode in [
+        CommitMode::Periodic(interval),
+        CommitMode::Synchronous,
+        CommitMode::Transactional(interval),
+    ] {
+        let world = World::new(2);
+        world.fill(10, 10);
+        let idle = world
+            .member("idle")
+            .property("auto.offset.reset", "latest")
+            .with(move |builder| builder.commit_mode(mode))
+            .start();
+        wait::until("a commit of both log ends", WAIT_TIMEOUT, || {
+            world.has_committed(&[(5, 0), (5, 0)]).then_some(())
+        });
+        assert_eq!(idle.end().records, 0, "{mode:?}");
+        let next = world.member("next").start();
+        world.fill(2, 2);
+        wait::until("a commit of the new records", WAIT_TIMEOUT, || {
+            world.has_committed(&[(6, 0), (6, 0)]).then_some(())
+        });
+        assert_eq!(next.end().records, 2, "{mode:?}");
+    }
 }
 
 /// The assignment must schedule a commit of the start offset, 10.

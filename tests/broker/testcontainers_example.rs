@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
-use keyway::{ClientConfig, Keyway, Record, StartAt};
+use keyway::{ClientConfig, Keyway, Record};
 use testcontainers::core::{IntoContainerPort as _, WaitFor};
 use testcontainers::runners::SyncRunner as _;
 use testcontainers::{Container, GenericImage, ImageExt as _};
@@ -71,7 +71,6 @@ fn orders_of_a_customer_run_in_order() -> Result<(), Box<dyn Error>> {
     let engine = Keyway::connect(&brokers)
         .group("billing")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .handler(move |order: &Record| charged.send(order.value().unwrap_or_default().to_vec()))
         .build()?
         .start()?;

@@ -1,12 +1,12 @@
-//! Derives the client config, the topics and the start position from the options.
+//! Derives the client config and the topics from the options.
 
-use keyway::{ClientConfig, StartAt};
+use keyway::ClientConfig;
 
 use super::args::{Args, MOCK};
 use super::mock_broker::{self, MockCluster};
 use crate::login::Connection;
 use crate::output::error::CliError;
-use crate::properties::{self, BROKERS, GROUP, START};
+use crate::properties::{self, BROKERS, GROUP};
 
 /// Returns the client properties and the token provider.
 pub(super) fn connection(args: &Args, mock: Option<&MockCluster>) -> Result<Connection, CliError> {
@@ -39,15 +39,6 @@ pub(super) fn topics(args: &Args, mock: Option<&MockCluster>) -> Result<Vec<Stri
 /// Returns true if the options select the in-process mock broker.
 pub(super) fn wants_mock(args: &Args) -> bool {
     args.brokers.as_deref() == Some(MOCK)
-}
-
-/// Returns the start position for the builder; `None` if `auto.offset.reset` decides, which the engine reads itself.
-pub(super) fn start(args: &Args, client: &ClientConfig) -> Option<StartAt> {
-    match args.requested_start() {
-        Some(start) => Some(start.resolve_and_log()),
-        None if client.get(START).is_none() => Some(StartAt::Earliest),
-        None => None,
-    }
 }
 
 /// Returns the topics of `--topic`. One argument may hold a list, as scripts and Kafka's own tools write it.

@@ -116,8 +116,8 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     } else if let Some(interval) = args.commit_interval {
         builder = builder.commit_mode(CommitMode::Periodic(interval));
     }
-    if let Some(start) = client::start(args, &connection.client) {
-        builder = builder.start_at(start);
+    if let Some(start) = args.requested_start() {
+        builder = builder.start_at(start.resolve_and_log());
     }
     if args.pipeline_outputs {
         builder = builder.pipeline_outputs();

@@ -188,7 +188,7 @@ impl MockFault {
 ///
 /// ```
 /// use keyway::testing::MockBroker;
-/// use keyway::{Keyway, Output, Record, StartAt};
+/// use keyway::{Keyway, Output, Record};
 ///
 /// fn main() -> Result<(), Box<dyn std::error::Error>> {
 ///     let broker = MockBroker::start(1)?;
@@ -199,7 +199,6 @@ impl MockFault {
 ///     let engine = Keyway::connect(broker.bootstrap())
 ///         .group("billing")
 ///         .topics(["orders"])
-///         .start_at(StartAt::Earliest)
 ///         .handler(|record: &Record| Output::to("invoices").key_of(record).value("due"))
 ///         .record_limit(1) // ends the engine after one record
 ///         .build()?

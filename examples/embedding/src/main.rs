@@ -7,7 +7,7 @@ mod pipeline;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use keyway::{Keyway, StartAt};
+use keyway::Keyway;
 use rusqlite::Connection;
 
 const USAGE: &str =
@@ -24,10 +24,7 @@ async fn main() -> anyhow::Result<()> {
     let [kind, brokers, group, topic, target, properties @ ..] = &arguments[..] else {
         bail!(USAGE);
     };
-    let mut builder = Keyway::connect(brokers)
-        .group(group)
-        .topics([topic])
-        .start_at(StartAt::Earliest);
+    let mut builder = Keyway::connect(brokers).group(group).topics([topic]);
     for property in properties {
         let (name, value) = property.split_once('=').context(USAGE)?;
         builder = builder.property(name, value);

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use keyway::{Failure, Keyway, Record, StartAt};
+use keyway::{Failure, Keyway, Record};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -31,7 +31,6 @@ async fn main() -> anyhow::Result<()> {
         .properties(properties.context("a property has the form NAME=VALUE")?)
         .group(group)
         .topics([topic])
-        .start_at(StartAt::Earliest)
         // Any record fits the schema, so an error is the disk's. The batch then waits, and is not split.
         .batch_handler(move |records: Vec<Record>| {
             file::write(&folder, &records).map_err(Failure::unavailable)

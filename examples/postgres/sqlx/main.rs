@@ -8,7 +8,7 @@ use std::env;
 use std::error::Error;
 use std::time::Duration;
 
-use keyway::{Circuit, CommitMode, Keyway, StartAt};
+use keyway::{Circuit, CommitMode, Keyway};
 use keyway_receipts::{Receipts, sqlx_0_9};
 
 use crate::payments::{Payments, book, book_batch};
@@ -40,7 +40,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let builder = Keyway::connect(&brokers)
         .group("ledger")
         .topics(["payments"])
-        .start_at(StartAt::Earliest)
         .commit_mode(CommitMode::Transactional(Duration::from_millis(100)))
         .concurrency(CONCURRENCY)
         .timeout(Duration::from_secs(30))

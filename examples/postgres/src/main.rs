@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
 use deadpool_postgres::Pool;
-use keyway::{Failure, Keyway, StartAt};
+use keyway::{Failure, Keyway};
 use keyway_examples::{Cluster, until};
 use keyway_postgres::receipts::{self, Receipts};
 use keyway_postgres::{database, ledger};
@@ -91,7 +91,6 @@ async fn consume_and_crash(cluster: &Cluster, pool: &Pool) -> Result<u64, Box<dy
     let engine = database::configure(Keyway::builder(cluster.client()))
         .group(cluster.group())
         .topics([cluster.topic()])
-        .start_at(StartAt::Earliest)
         // Only for the demonstration: the crash loses all progress.
         .commit_interval(Duration::from_secs(600))
         .async_handler_with((pool.clone(), receipts.clone()), ledger::book_one)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use keyway::{DeadLetters, Exhausted, Failure, Keyway, Record, Retry, StartAt};
+use keyway::{DeadLetters, Exhausted, Failure, Keyway, Record, Retry};
 
 use crate::shop::{Bank, GRACE, Order};
 
@@ -24,7 +24,6 @@ pub async fn run(brokers: &str, bank: Arc<Bank>, stop: impl Future) -> Result<()
     let service = Keyway::connect(brokers)
         .group("payments")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .retry(Retry::default().then(Exhausted::DeadLetter))
         .dead_letters(DeadLetters::headers("orders.dead"))
         .async_handler_with(bank, charge);

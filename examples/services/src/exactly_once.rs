@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use keyway::{CommitMode, Failure, Keyway, Output, Record, StartAt};
+use keyway::{CommitMode, Failure, Keyway, Output, Record};
 
 use crate::shop::{GRACE, Order};
 
@@ -18,7 +18,6 @@ pub async fn run(brokers: &str, stop: impl Future) -> Result<()> {
     let service = Keyway::connect(brokers)
         .group("invoicing")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .commit_mode(CommitMode::Transactional(Duration::from_millis(100)))
         .handler(invoice);
     service.build()?.start()?.run_until(stop, GRACE).await?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use keyway::{Failure, Keyway, Output, Record, StartAt};
+use keyway::{Failure, Keyway, Output, Record};
 
 use crate::shop::{Bank, GRACE, Order};
 
@@ -18,7 +18,6 @@ pub async fn run(brokers: &str, bank: Arc<Bank>, stop: impl Future) -> Result<()
     let service = Keyway::connect(brokers)
         .group("billing")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .concurrency(100)
         .async_handler_with(bank, charge);
     service.build()?.start()?.run_until(stop, GRACE).await?;

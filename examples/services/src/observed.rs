@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use keyway::{Failure, Keyway, Record, StartAt};
+use keyway::{Failure, Keyway, Record};
 use tokio::net::TcpListener;
 use tracing::info_span;
 
@@ -24,7 +24,6 @@ pub async fn run(
     let service = Keyway::connect(brokers)
         .group("observed")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .span(|record| info_span!("charge", id = %record.id()))
         .async_handler_with(bank, charge);
     let engine = service.build()?.start()?;

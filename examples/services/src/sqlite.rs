@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use keyway::{Failure, Keyway, Record, StartAt};
+use keyway::{Failure, Keyway, Record};
 use rusqlite::Connection;
 
 use crate::shop::{GRACE, INSERT, Order, database};
@@ -22,7 +22,6 @@ pub async fn run(brokers: &str, file: PathBuf, stop: impl Future) -> Result<()> 
     let service = Keyway::connect(brokers)
         .group("archive")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .concurrency(1) // SQLite has one writer at a time
         .batch_handler_with(move || Ok(database(&file)?), insert);
     service.build()?.start()?.run_until(stop, GRACE).await?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use keyway::{Builder, Failure, Keyway, Record, StartAt};
+use keyway::{Builder, Failure, Keyway, Record};
 
 use crate::shop::{Bank, GRACE};
 
@@ -15,7 +15,6 @@ fn service(brokers: &str, bank: Arc<Bank>) -> Builder {
     Keyway::connect(brokers)
         .group("tested")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .async_handler_with(bank, charge)
 }
 

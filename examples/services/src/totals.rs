@@ -4,7 +4,7 @@
 //! `keyway-stages`.
 
 use anyhow::Result;
-use keyway::{Failure, Keyway, Output, Record, StartAt};
+use keyway::{Failure, Keyway, Output, Record};
 
 use crate::shop::{GRACE, Order};
 
@@ -18,7 +18,6 @@ pub async fn run(brokers: &str, stop: impl Future) -> Result<()> {
     let service = Keyway::connect(brokers)
         .group("totals")
         .topics(["orders"])
-        .start_at(StartAt::Earliest)
         .keyed(|_| Ok(0), add);
     service.build()?.start()?.run_until(stop, GRACE).await?;
     Ok(())

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway::{Builder, ClientConfig, Engine, Keyway, Report, StartAt, Status, StopReason};
+use keyway::{Builder, ClientConfig, Engine, Keyway, Report, Status, StopReason};
 
 use super::log::{Log, MemberObserver};
 use super::members::Members;
@@ -139,7 +139,6 @@ impl MemberBuilder {
         let builder = Keyway::builder(self.client)
             .group(&self.group)
             .topics(self.topics)
-            .start_at(StartAt::Earliest)
             .commit_interval(Duration::from_millis(50))
             .retry_delay(Duration::from_millis(100))
             .observer(observer)

@@ -27,7 +27,8 @@ impl Builder {
     }
 
     /// Sets where a partition without a committed offset starts. Default: the value of `auto.offset.reset`, else
-    /// [`StartAt::Latest`], as in Kafka's own clients.
+    /// [`StartAt::Earliest`], so that an added topic or an expired offset skips no record. Kafka's own consumers start at the end:
+    /// set [`StartAt::Latest`] for that, as for a group that lasts only as long as its process.
     ///
     /// With `auto.offset.reset=error`, such a partition stops the engine unless this is set. Records that were deleted unread
     /// stop it either way.

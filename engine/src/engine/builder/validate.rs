@@ -131,14 +131,14 @@ impl Builder {
             // In ListOffsets, negative timestamps are special values, such as -1 for the log end offset.
             (Some(StartAt::Timestamp(millis)), _) => StartAt::Timestamp(millis.max(0)),
             (Some(start), _) => start,
-            (None, Some(OffsetResetPolicy::Earliest | OffsetResetPolicy::Error)) => {
+            (None, Some(OffsetResetPolicy::Earliest | OffsetResetPolicy::Error) | None) => {
                 StartAt::Earliest
             }
             (None, Some(OffsetResetPolicy::ByDuration(age))) => {
                 let start = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age);
                 StartAt::Timestamp(i64::try_from(start.as_millis()).unwrap_or(i64::MAX))
             }
-            (None, Some(OffsetResetPolicy::Latest) | None) => StartAt::Latest,
+            (None, Some(OffsetResetPolicy::Latest)) => StartAt::Latest,
         };
         let resets = match (client.start, self.start) {
             (Some(OffsetResetPolicy::Error), None) => OffsetResets::Never,

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use keyway::group::{Group, GroupError, OpenTransactions};
-use keyway::{ClientConfig, Keyway, Outcome, Record, Report, StartAt};
+use keyway::{ClientConfig, Keyway, Outcome, Record, Report};
 use keyway_tests::wait;
 
 use super::Fixture;

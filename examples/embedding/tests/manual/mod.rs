@@ -5,7 +5,7 @@ mod external_offsets;
 mod flush;
 mod job;
 
-use keyway::{Builder, ClientConfig, Engine, Keyway, StartAt};
+use keyway::{Builder, ClientConfig, Engine, Keyway};
 use keyway_tests::cluster::Cluster;
 
 /// A topic with one partition, and a group with its name.
@@ -35,9 +35,7 @@ impl Fixture {
     }
 
     fn builder(&self) -> Builder {
-        Keyway::builder(self.client())
-            .topics([&self.name])
-            .start_at(StartAt::Earliest)
+        Keyway::builder(self.client()).topics([&self.name])
     }
 
     fn has_committed(&self, offset: i64) -> bool {

@@ -10,7 +10,7 @@ fn run_to_end(client: &ClientConfig, topic: &str) -> Result<Report, Box<dyn Erro
         ends.push((partition, end?.offset));
     }
     // By default a new group starts at the log ends, and would be done at once.
-    let builder = Keyway::builder(client.clone()).topics([topic]).start_at(StartAt::Earliest);
+    let builder = Keyway::builder(client.clone()).topics([topic]);
     let engine = builder.handler(handle).build()?.start()?;
     let deadline = Instant::now() + Duration::from_secs(3_600);
     loop {
