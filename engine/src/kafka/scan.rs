@@ -15,6 +15,7 @@ use super::admin::AdminClient;
 use super::errors::ClientError;
 use super::group::LogRange;
 use super::native::{Batch, MessageFailure, NativeRecord, PartitionList};
+use super::source::unreadable::{drop_after_bad_batch, is_bad_batch};
 use super::{TopicPartition, may_create_topics};
 
 /// The max number of records that one poll returns.
@@ -38,6 +39,8 @@ pub(crate) struct Scan<'o> {
     batch: Batch,
     records: Vec<NativeRecord>,
     failures: Vec<MessageFailure>,
+    /// The error that follows the records that were returned last.
+    error: Option<ClientError>,
 }
 
 /// The result of [`Scan::next`].
@@ -138,6 +141,7 @@ impl AdminClient {
             batch: Batch::default(),
             records: Vec::new(),
             failures: Vec::new(),
+            error: None,
         };
         for (tp, position) in scan.client_positions() {
             if let Some(pending) = scan.unfinished.get_mut(&tp) {
@@ -156,6 +160,9 @@ impl Scan<'_> {
     pub(crate) fn next(&mut self, timeout: Duration) -> Result<Polled, ClientError> {
         let mut progress_at = Instant::now();
         while !self.unfinished.is_empty() {
+            if let Some(error) = self.error.take() {
+                return Err(error);
+            }
             let remaining = self.time_left(progress_at, timeout);
             self.admin.client().receive(
                 &mut self.batch,
@@ -165,6 +172,7 @@ impl Scan<'_> {
                 &mut self.failures,
             );
             self.admin.handle_callbacks();
+            drop_after_bad_batch(&self.failures, &mut self.records, 0);
             // Records before failures: a partition's EOF may arrive together with its last records.
             let records = std::mem::take(&mut self.records);
             let wanted: Vec<_> = records
@@ -172,8 +180,14 @@ impl Scan<'_> {
                 .filter(|record| self.is_wanted(record))
                 .collect();
             for failure in std::mem::take(&mut self.failures) {
-                if self.handle_failure(failure)? {
-                    progress_at = Instant::now();
+                match self.handle_failure(failure) {
+                    Ok(true) => progress_at = Instant::now(),
+                    Ok(false) => {}
+                    Err(error) if wanted.is_empty() => return Err(error),
+                    Err(error) => {
+                        self.error = Some(error);
+                        break;
+                    }
                 }
             }
             if !wanted.is_empty() {
@@ -284,8 +298,9 @@ impl Scan<'_> {
         record.offset() < end
     }
 
-    /// Returns true if the failure is a partition EOF. Fails on a partition error.
+    /// Returns true if the failure is a partition EOF, or an unreadable batch past the range. Fails on other partition errors.
     fn handle_failure(&mut self, failed: MessageFailure) -> Result<bool, ClientError> {
+        let is_bad_batch = is_bad_batch(&failed);
         let MessageFailure {
             failure,
             topic,
@@ -293,9 +308,14 @@ impl Scan<'_> {
             offset,
         } = failed;
         let topic = topic.as_deref();
+        let tp = TopicPartition::new(topic.unwrap_or_default(), partition);
         if failure.code == Rd::RD_KAFKA_RESP_ERR__PARTITION_EOF as i32 {
-            let tp = TopicPartition::new(topic.unwrap_or_default(), partition);
             self.record_eof(&tp, offset);
+            return Ok(true);
+        }
+        let is_past_range = |pending: &PendingRange| offset >= pending.end;
+        if is_bad_batch && topic.is_some() && self.unfinished.get(&tp).is_none_or(is_past_range) {
+            self.unfinished.remove(&tp);
             return Ok(true);
         }
         let error = ClientError::about(failure.clone(), topic);

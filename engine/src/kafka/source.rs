@@ -10,7 +10,7 @@
 mod events;
 mod seeks;
 mod subscription;
-mod unreadable;
+pub(super) mod unreadable;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

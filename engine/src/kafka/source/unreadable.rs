@@ -13,16 +13,19 @@ const BATCH_ERRORS: [i32; 3] = [
     Rd::RD_KAFKA_RESP_ERR__BAD_COMPRESSION as i32,
 ];
 
+pub(in crate::kafka) fn is_bad_batch(failed: &MessageFailure) -> bool {
+    BATCH_ERRORS.contains(&failed.failure.code)
+}
+
 /// Drops the records that follow an unreadable batch, among those from index `from` on. If they stayed, the batch would look
 /// like a gap in the log and be skipped.
-pub(super) fn drop_after_bad_batch(
+pub(in crate::kafka) fn drop_after_bad_batch(
     failures: &[MessageFailure],
     records: &mut Vec<NativeRecord>,
     from: usize,
 ) {
     for failed in failures {
-        let (true, Some(topic)) = (BATCH_ERRORS.contains(&failed.failure.code), &failed.topic)
-        else {
+        let (true, Some(topic)) = (is_bad_batch(failed), &failed.topic) else {
             continue;
         };
         let mut index = 0;
@@ -36,13 +39,16 @@ pub(super) fn drop_after_bad_batch(
     }
 }
 
-/// Keeps only the first batch error of each partition. After a wrong checksum librdkafka (2.16.0) reads on in the middle of that
-/// batch, and reports those bytes as an unknown format.
+/// Drops the batch errors and the EOF that follow a partition's first batch error. After a wrong checksum librdkafka (2.16.0) reads
+/// on in the middle of that batch, and reports those bytes as an unknown format. An EOF would move the position past the batch.
 pub(super) fn drop_consequent_errors(failures: &mut Vec<MessageFailure>) {
     let mut unreadable = BTreeSet::new();
     failures.retain(|failed| {
-        !BATCH_ERRORS.contains(&failed.failure.code)
-            || unreadable.insert((failed.topic.clone(), failed.partition))
+        let partition = || (failed.topic.clone(), failed.partition);
+        if failed.failure.code == Rd::RD_KAFKA_RESP_ERR__PARTITION_EOF as i32 {
+            return unreadable.is_empty() || !unreadable.contains(&partition());
+        }
+        !is_bad_batch(failed) || unreadable.insert(partition())
     });
 }
 
@@ -84,15 +90,18 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_batch_error_is_kept() {
+    fn later_batch_errors_and_eof_are_dropped() {
         let (checksum, format) = (BATCH_ERRORS[1], BATCH_ERRORS[0]);
         let out_of_range = Rd::RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET as i32;
+        let eof = Rd::RD_KAFKA_RESP_ERR__PARTITION_EOF as i32;
         let errors = [
             (0, checksum),
             (0, format),
             (1, out_of_range),
             (0, out_of_range),
+            (1, eof),
             (1, format),
+            (0, eof),
         ];
         let mut failures = Vec::from(errors.map(|(partition, code)| MessageFailure {
             failure: Failure::of_code(code),
@@ -102,6 +111,6 @@ mod tests {
         }));
         drop_consequent_errors(&mut failures);
         let remaining = failures.iter().map(|it| (it.partition, it.failure.code));
-        assert!(remaining.eq([errors[0], errors[2], errors[3], errors[4]]));
+        assert!(remaining.eq([errors[0], errors[2], errors[3], errors[4], errors[5]]));
     }
 }
