@@ -95,7 +95,6 @@ fn catch_up_waits_at_a_wrong_checksum() {
     proxy.damage(Some("key-1"));
     let member = deferring(&world, "second")
         .property("bootstrap.servers", &proxy.address())
-        .property("check.crcs", "true")
         .start();
     let error = until_trouble(&member, "catch_up_fails").error;
     assert!(

@@ -1,5 +1,7 @@
 //! Reading a topic without joining a group, while a real transaction is open in it.
 
+mod checksums;
+
 use std::ops::ControlFlow;
 use std::thread;
 use std::time::Duration;

@@ -10,6 +10,8 @@ use keyway::group::{Group, OpenTransactions};
 use keyway::{ClientConfig, NotReady, Record, TopicPartition};
 use keyway_tests::raw_produce::{Batch, append};
 use keyway_tests::{count, wait};
+use rdkafka::mocking::MockCluster;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 use crate::world::{Run, WAIT_TIMEOUT, World};
 
@@ -156,4 +158,46 @@ fn read_outside_the_group_stops_at_a_wrong_checksum() {
     assert!(error.contains("`check.crcs=false`"), "{error}");
     let unchecked = read(client.set("check.crcs", "false"));
     assert_eq!(unchecked, (Ok(()), vec![0, 1, 2, 3, 4]));
+}
+
+/// Writes two transactions of one record to `t`, and returns how many records a reader with default settings finds.
+fn read_transactions(bootstrap: &str) -> Result<usize, String> {
+    let mut client = ClientConfig::new();
+    client.set("bootstrap.servers", bootstrap);
+    let producer: BaseProducer = client
+        .clone()
+        .set("transactional.id", "p")
+        .create()
+        .expect("a producer");
+    producer
+        .init_transactions(WAIT_TIMEOUT)
+        .expect("a producer id");
+    for _ in 0..2 {
+        producer.begin_transaction().expect("a transaction");
+        let record = BaseRecord::<(), _>::to("t").payload("value");
+        producer.send(record).expect("capacity");
+        producer.commit_transaction(WAIT_TIMEOUT).expect("a commit");
+    }
+    client.set("group.id", "reader");
+    let group = Group::open(&client, WAIT_TIMEOUT, OpenTransactions::WaitFor).expect("a client");
+    let mut records = 0;
+    let read = group.read(&[(TopicPartition::new("t", 0), 0)], |_| {
+        records += 1;
+        ControlFlow::Continue(())
+    });
+    read.map(|()| records).map_err(|error| error.to_string())
+}
+
+#[test]
+fn only_keyways_mock_turns_the_check_off() {
+    let world = World::of(1);
+    assert_eq!(read_transactions(&world.broker.bootstrap()), Ok(2));
+
+    let other = MockCluster::new(1).expect("a mock broker");
+    other.create_topic("t", 1, 1).expect("a topic");
+    let error =
+        read_transactions(&other.bootstrap_servers()).expect_err("a marker without a checksum");
+    for part in ["mock broker", "`check.crcs=false`"] {
+        assert!(error.contains(part), "{error}");
+    }
 }

@@ -17,7 +17,7 @@ use rdkafka::{ClientConfig, Message as _};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::output_loop::Outputs;
-use super::settings::{COMMIT_INTERVAL, CONCURRENCY, MAX_QUEUED, TUNED_FETCHING};
+use super::settings::{CHECK_CRCS, COMMIT_INTERVAL, CONCURRENCY, MAX_QUEUED, TUNED_FETCHING};
 use super::{Contender, Measurement, Task, Work, meter};
 
 /// The capacity of a shard's channel, in records.
@@ -37,7 +37,7 @@ pub(crate) fn tune_fetching(client: &mut ClientConfig) -> &mut ClientConfig {
 pub(super) fn client(task: &Task) -> ClientConfig {
     let mut client = super::client_config(task);
     match task.contender {
-        Contender::PollDefaults => &mut client,
+        Contender::PollDefaults => client.set(CHECK_CRCS.0, CHECK_CRCS.1),
         Contender::PollSmallFetches => tune_fetching(&mut client)
             .set("message.max.bytes", "524288")
             .set("fetch.max.bytes", "524288")

@@ -136,6 +136,12 @@ pub(super) fn with_checksum_hint(code: i32, text: String) -> String {
     if code != Rd::RD_KAFKA_RESP_ERR__BAD_MSG as i32 || !text.contains("failed CRC32") {
         return text;
     }
+    if text.contains("(original 0x0 ") {
+        return format!(
+            "{text}. A mock broker, such as librdkafka's, writes transaction markers without a checksum: set \
+             `check.crcs=false` for it"
+        );
+    }
     format!("{text}. With `check.crcs=false` its records are read as they are")
 }
 

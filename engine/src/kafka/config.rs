@@ -4,11 +4,13 @@
 //! - `validate`: reports all configuration errors together; `diagnose`: explains librdkafka's own rejections
 //! - `brokers`: lenient parsing of `bootstrap.servers`
 //! - `certificates`: lenient parsing of PEM
+//! - `checksums`: the default of `check.crcs`
 //! - `clients`: the consumer and producer configurations
 //! - `variables`: unexpanded placeholders
 
 mod brokers;
 pub mod certificates;
+mod checksums;
 mod clients;
 pub(super) mod diagnose;
 mod rules;
@@ -22,6 +24,7 @@ use std::time::Duration;
 use rdkafka::ClientConfig;
 
 pub(crate) use self::brokers::check_brokers;
+pub(super) use self::checksums::MockAddresses;
 pub(crate) use self::clients::{
     FETCH_WAIT, configured_duration, fetch_bytes, has_no_linger, max_poll_interval,
     pipelined_config, reader_config, shorten_fetch_wait, topic_refresh, transaction_timeout,

@@ -186,6 +186,8 @@ impl MockFault {
 
 /// Mock brokers inside the process. They stop when this is dropped.
 ///
+/// Their transaction markers have no checksum, so `check.crcs` defaults to `false` for Keyway's clients in this process.
+///
 /// ```
 /// use keyway::testing::MockBroker;
 /// use keyway::{Keyway, Output, Record};

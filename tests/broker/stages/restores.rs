@@ -231,9 +231,7 @@ fn restore_waits_at_a_wrong_checksum() {
     let proxy = Proxy::start(fixture.cluster);
     proxy.damage(Some("stored text"));
     let mut client = fixture.cluster.client();
-    client
-        .set("bootstrap.servers", proxy.address())
-        .set("check.crcs", "true");
+    client.set("bootstrap.servers", proxy.address());
     let application = fixture.application().stage(concatenating_stage());
     let running = application.start(&client).expect("the application starts");
     wait::until("a warning", WAIT_TIMEOUT, || {

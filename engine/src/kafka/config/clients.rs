@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use rdkafka::ClientConfig;
 
+use super::checksums::set_default_check;
 use super::diagnose::{ALIASES, leading_number};
 
 /// Returns the number that a property is set to, under any of its names. Like librdkafka, it ignores text after the number.
@@ -258,6 +259,7 @@ pub(in crate::kafka) fn consumer_config(member: &ClientConfig) -> ClientConfig {
     for property in PRODUCER_ONLY {
         config.remove(property);
     }
+    set_default_check(&mut config);
     if let Some(given) = config.get(STRATEGY) {
         let native_strategies = native_strategies(given);
         config.set(STRATEGY, native_strategies);

@@ -14,7 +14,7 @@ use rdkafka_sys::{
 use super::callbacks::{self, Callbacks};
 use super::client;
 use super::raw::{self, Failure};
-use crate::kafka::config::diagnose;
+use crate::kafka::config::{MockAddresses, diagnose};
 
 /// A mock cluster and the client whose threads run it.
 pub(crate) struct MockCluster {
@@ -22,6 +22,8 @@ pub(crate) struct MockCluster {
     handle: NonNull<rd_kafka_t>,
     /// The log callback's data, which must live as long as the handle.
     _callbacks: Box<Callbacks>,
+    bootstrap: String,
+    _addresses: MockAddresses,
 }
 
 // SAFETY: the mock's functions lock, or send a message to its thread.
@@ -46,17 +48,21 @@ impl MockCluster {
                 rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR__FAIL as i32,
             ));
         };
+        // SAFETY: a live cluster; the string belongs to it and is copied.
+        let bootstrap =
+            unsafe { raw::owned(sys::rd_kafka_mock_cluster_bootstraps(cluster.as_ptr())) }
+                .unwrap_or_default();
         Ok(Self {
             cluster,
             handle,
             _callbacks: callbacks,
+            _addresses: MockAddresses::register(bootstrap.clone()),
+            bootstrap,
         })
     }
 
     pub(crate) fn bootstrap(&self) -> String {
-        // SAFETY: a live cluster; the string belongs to it and is copied.
-        unsafe { raw::owned(sys::rd_kafka_mock_cluster_bootstraps(self.cluster.as_ptr())) }
-            .unwrap_or_default()
+        self.bootstrap.clone()
     }
 
     pub(crate) fn create_topic(
