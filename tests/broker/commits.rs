@@ -1,5 +1,7 @@
 //! Explicit and synchronous commits, and the leader epoch that a real broker stores with them.
 
+mod copied_maps;
+
 use std::time::Duration;
 
 use keyway::{CommitMode, MapsWithoutEpoch};

@@ -2,6 +2,7 @@
 //! uses its hole map only for the partition that it was written for.
 
 use keyway::group::{Group, OpenTransactions};
+use keyway::{Builder, MapsWithoutEpoch};
 use keyway_offsets::text::Alphabet;
 use keyway_offsets::{HoleMap, Limits, Offset, OffsetRange, Partition};
 use keyway_rider::{CommitMap, Offer};
@@ -58,7 +59,9 @@ fn dense_text_round_trips_through_broker() {
         };
         let map = CommitMap::compact(&map, &Limits::default(), Some(&partition));
         commit(&world, &map.with(&Offer::Nothing).text).expect("the metadata is within the limit");
-        let member = world.member("m").start();
+        // These commits have no leader epoch.
+        let accept = |it: Builder| it.maps_without_epoch(MapsWithoutEpoch::Accept);
+        let member = world.member("m").with(accept).start();
         world.until_finished(expected.len());
         member.end();
         let mut started = world.seen(|seen| seen.started());

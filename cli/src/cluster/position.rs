@@ -5,6 +5,8 @@
 //!       |###.####..#########|..................|      remaining: the dots. Kafka lag: all of it
 //! ```
 
+pub(crate) mod copied_maps;
+
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 

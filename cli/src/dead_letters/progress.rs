@@ -8,6 +8,7 @@ use keyway::group::{Group, GroupError, OpenTransactions};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
 use keyway_rider::{Metadata, read_for};
 
+use crate::cluster::position::copied_maps;
 use crate::cluster::topic_ids::{self, TopicIds};
 use crate::cluster::{CommandError, Target};
 use crate::output::error::CliError;
@@ -93,7 +94,12 @@ pub(super) fn committed(
 ) -> Result<BTreeMap<i32, HoleMap>, CommandError> {
     let mut committed = BTreeMap::new();
     let mut ids = TopicIds::new(group);
-    for (partition, commit) in group.commits_of(partitions)? {
+    let commits = group.commits_of(partitions)?;
+    let found = commits
+        .iter()
+        .filter_map(|(tp, commit)| Some((tp, commit.as_ref().ok()?.as_ref()?)));
+    let copied = copied_maps::find(group, found)?;
+    for (partition, commit) in commits {
         if let Ok(Some(commit)) = commit {
             let Some(base) = Offset::new(commit.offset) else {
                 continue;
@@ -103,8 +109,8 @@ pub(super) fn committed(
             let map = match read_for(&bound, base, text, DEFAULT_MAX_WINDOW) {
                 Metadata {
                     map: Ok(decoded), ..
-                } => decoded.map,
-                // The hole map is unreadable: start at the committed offset, as the engine does by default.
+                } if !copied.contains(&partition) => decoded.map,
+                // The hole map is unreadable or a copy: start at the committed offset, as the engine does by default.
                 Metadata { .. } => HoleMap::caught_up(base),
             };
             committed.insert(partition.partition, map);

@@ -2,6 +2,7 @@
 
 mod deferred;
 
+use std::iter;
 use std::process::ExitCode;
 
 use keyway::TopicPartition;
@@ -12,6 +13,7 @@ use serde::Serialize;
 
 use super::{CommandError, NamedError, RiderJson, Target, print_json, print_text, utf16_len};
 use crate::cluster::position;
+use crate::cluster::position::copied_maps::{self, has_compact_map};
 use crate::cluster::topic_ids::{self, TopicIds};
 use crate::output::error::CliError;
 use crate::output::exit;
@@ -124,10 +126,13 @@ pub(super) fn complete(args: &Args, json: bool) -> Result<ExitCode, CommandError
     let bound = topic_ids::partition(&partition, topic_id);
     let advanced = deferred::advance_keys(&group, &partition, &bound, &seen, args.records().1)?;
     let updated = plan(&bound, advanced.as_ref().unwrap_or(&seen), end.offset, args)?;
+    copied_maps::reject(&group, iter::once((&partition, &seen)))?;
 
     let mut report = Report::new(group.id(), args, &seen, &updated);
     if args.yes && updated.newly > 0 {
-        report.write(&group, &rewrite(partition, seen, updated, end))?;
+        let mut change = rewrite(partition, seen, updated, end);
+        add_missing_epoch(&group, &mut change)?;
+        report.write(&group, &change)?;
     }
     if json {
         print_json(&report)?;
@@ -221,6 +226,15 @@ fn rewrite(partition: TopicPartition, seen: Commit, updated: WithComplete, end: 
         leader_epoch,
         metadata: updated.text,
     }
+}
+
+/// Gives a compact map a leader epoch if its commit had none, as a first commit with a rider. Members would discard the map.
+fn add_missing_epoch(group: &Group, change: &mut Rewrite) -> Result<(), GroupError> {
+    if has_compact_map(change.metadata.as_bytes()) {
+        let missing = group.missing_epochs([(&change.partition, &change.seen)])?;
+        change.leader_epoch = change.leader_epoch.or(missing.into_values().next());
+    }
+    Ok(())
 }
 
 impl Report {

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::{CommandError, Target, print_json, print_text, utf16_len};
 use crate::cluster::position::{
-    PartitionPosition, deferring, fetch_positions_checked, offset, remaining_below,
+    PartitionPosition, copied_maps, deferring, fetch_positions_checked, offset, remaining_below,
 };
 use crate::cluster::retention::Retention;
 use crate::cluster::{compaction, topic_ids};
@@ -144,6 +144,10 @@ fn plan(group: &Group, args: &Args) -> Result<ParkPlan, CommandError> {
     for entry in &positions {
         plan.extend(Partition::of(entry)?.map(|planned| (entry.tp.clone(), planned)));
     }
+    copied_maps::reject(
+        group,
+        plan.iter().map(|(tp, entry)| (tp, &entry.change.seen)),
+    )?;
     if plan.values().any(|entry| entry.topic == args.to) {
         let message = "--to is a topic whose holes are to be parked, so its other groups would get these records twice: name another topic";
         return Err(CliError::BadInput(message.to_owned()).into());

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{
     CommandError, NamedError, RiderJson, Target, print_json, print_text, summary_line, utf16_len,
 };
-use crate::cluster::position::remaining_below;
+use crate::cluster::position::{copied_maps, remaining_below};
 use crate::cluster::topic_ids::{self, TopicIds};
 use crate::output::exit;
 use crate::output::table::{Row, pluralize, table};
@@ -21,7 +21,7 @@ use crate::output::table::{Row, pluralize, table};
 /// This is a dry run unless --yes is given
 ///
 /// Use this before a group switches to Java's Parallel Consumer. The hole maps keep their holes, so the next member
-/// runs exactly the incomplete records. A map that can't be read, or that was copied from another offset, is not
+/// runs exactly the incomplete records. A map that can't be read, or that was copied from another cluster, is not
 /// converted. Offsets and leader epochs don't change.
 ///
 /// All members must be stopped first; a live group is rejected.
@@ -29,7 +29,7 @@ use crate::output::table::{Row, pluralize, table};
 /// Prints {"group":..,"dry_run":..,"partitions":[..],"changed":N}.
 ///
 /// Exit code 1 if the group is live, nothing is committed, a rider's envelope can't be parsed, a commit has deferred
-/// keys or a map is too long for Java's format (only --all removes such metadata), or writing failed.
+/// keys, or a map lacks its leader epoch or is too long for Java's format (only --all removes such metadata), or writing failed.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -62,7 +62,7 @@ enum Action {
     /// A compact map without a rider is rewritten in Java's format.
     Convert,
     Clear,
-    /// The envelope that wraps the rider and the hole map can't be parsed, so the map can't be located.
+    /// The envelope that wraps the rider and the hole map can't be parsed, or the map is a copy.
     Unreadable,
     /// The map does not fit in Java's format, so the metadata is left unchanged.
     TooLong,
@@ -130,11 +130,23 @@ pub(super) fn scrub(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         ..Limits::default()
     };
     let mut ids = TopicIds::new(&group);
+    let kept = commits.iter().filter(|_| !args.all);
+    let copied = copied_maps::find(&group, kept.map(|(tp, commit)| (tp, commit)))?;
     let plans: Vec<ScrubPlan> = commits
         .iter()
         .map(|(tp, commit)| {
             let partition = topic_ids::partition(tp, ids.for_map(tp, &commit.metadata));
-            plan(&partition, commit, args.all, &limits)
+            let plan = plan(&partition, commit, args.all, &limits);
+            if plan.error.is_some() || !copied.contains(tp) {
+                return plan;
+            }
+            ScrubPlan {
+                rider: plan.rider,
+                ..unreadable(
+                    commit,
+                    NamedError::new(copied_maps::NAME, copied_maps::DETAIL),
+                )
+            }
         })
         .collect();
     let mut report = Report::new(group.id(), !args.yes, &commits, &plans);

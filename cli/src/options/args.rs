@@ -219,9 +219,10 @@ pub(crate) struct Args {
     #[arg(long, value_enum, ignore_case = true, default_value_t = MapFormat::Compact)]
     pub(crate) map_format: MapFormat,
 
-    /// What to do with a hole map whose commit has no leader epoch
-    #[arg(long, value_enum, ignore_case = true, default_value_t = MapsWithoutEpoch::Accept)]
-    pub(crate) maps_without_epoch: MapsWithoutEpoch,
+    /// What to do with a hole map whose commit has no leader epoch [default: discard a compact map, as a copy from another
+    /// cluster, and use one in Java's format]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) maps_without_epoch: Option<MapsWithoutEpoch>,
 
     /// Store these bytes, a rider, with each commit's hole map. Every member of the group must support riders
     #[arg(long, value_name = "HEX", value_parser = parse::rider)]
@@ -381,10 +382,10 @@ pub(crate) enum MapFormat {
 /// The policy for hole maps whose commit has no leader epoch.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum MapsWithoutEpoch {
-    /// Use the map. For a group that comes from Java's Parallel Consumer
+    /// Use the map. For a broker that does not store leader epochs with commits
     Accept,
-    /// Reprocess all records from the committed offset, or stop with --exactly-once. For a group that was copied from
-    /// another cluster
+    /// Reprocess all records from the committed offset, or stop with --exactly-once. For a group with maps in Java's
+    /// format that was copied from another cluster
     Discard,
 }
 

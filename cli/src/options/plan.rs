@@ -106,11 +106,13 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
         .map_format(match args.map_format {
             MapFormat::Compact => keyway::MapFormat::Compact,
             MapFormat::Java => keyway::MapFormat::Java,
-        })
-        .maps_without_epoch(match args.maps_without_epoch {
+        });
+    if let Some(policy) = args.maps_without_epoch {
+        builder = builder.maps_without_epoch(match policy {
             MapsWithoutEpoch::Accept => keyway::MapsWithoutEpoch::Accept,
             MapsWithoutEpoch::Discard => keyway::MapsWithoutEpoch::Discard,
         });
+    }
     if args.exactly_once {
         builder = builder.commit_mode(CommitMode::Transactional(options.commit_interval()));
     } else if let Some(interval) = args.commit_interval {

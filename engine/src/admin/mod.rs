@@ -1,6 +1,7 @@
 //! The admin client for a consumer group. [`crate::group`] re-exports its public items.
 
 mod cluster;
+mod epochs;
 mod preflight;
 mod request;
 mod rewrite;

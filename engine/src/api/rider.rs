@@ -83,8 +83,8 @@ pub struct Assigned {
     pub offset: i64,
     /// The rider as it was committed.
     pub rider: Rider,
-    /// True if the committed hole map was discarded, per [`BadMetadata::Ignore`](crate::BadMetadata::Ignore) or
-    /// [`MapsWithoutEpoch::Discard`](crate::MapsWithoutEpoch::Discard). Completed records above the offset run again,
+    /// True if the committed hole map was discarded, per [`BadMetadata::Ignore`](crate::BadMetadata::Ignore), as after a
+    /// failover to a mirror. Completed records above the offset run again,
     /// although the rider may already count them.
     pub map_discarded: bool,
     /// True if the log has lost records that the commit covers, as after an unclean leader election. The rider may count them.

@@ -56,18 +56,17 @@ pub(crate) enum OffsetResets {
     Never,
 }
 
-/// Policy for hole maps whose commit has no leader epoch.
+/// Policy for all hole maps whose commit has no leader epoch.
 ///
-/// Java's Parallel Consumer writes such commits. So do tools that copy a group to another cluster, where every record has
-/// another offset and the holes are wrong. A [compact](MapFormat::Compact) map is rejected by its checksum if the committed
-/// offset has changed, whatever this policy is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Java's Parallel Consumer writes such commits. So do tools that copy a group to another cluster, where records have
+/// other offsets and the holes are wrong. Without a policy, a map in [Java's format](MapFormat::Java) is used, and a
+/// [compact](MapFormat::Compact) one is discarded if the log's records have epochs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MapsWithoutEpoch {
-    /// Use the map, and warn once.
-    #[default]
+    /// Use the map. For a broker that has leader epochs, but does not store them with commits.
     Accept,
-    /// Discard the map as [`BadMetadata`] says. For groups that were copied from another cluster.
+    /// Discard the map as [`BadMetadata`] says. For a group with maps in Java's format that was copied from another cluster.
     Discard,
 }
 
@@ -132,7 +131,7 @@ pub(crate) struct Settings {
     pub(crate) start: StartAt,
     pub(crate) resets: OffsetResets,
     pub(crate) bad_metadata: BadMetadata,
-    pub(crate) maps_without_epoch: MapsWithoutEpoch,
+    pub(crate) maps_without_epoch: Option<MapsWithoutEpoch>,
     pub(crate) map_format: MapFormat,
     pub(crate) key_isolation: KeyIsolation,
     pub(crate) limits: Limits,

@@ -8,7 +8,7 @@ use keyway_rider::{CommitMap, MapFormat, Offer};
 
 use super::filtered::Selection;
 use crate::cluster::CommandError;
-use crate::cluster::position::{fetch_positions, offset};
+use crate::cluster::position::{copied_maps, fetch_positions, offset};
 use crate::output::error::CliError;
 
 /// For each partition, the hole map of sent dead letters and the next commit to write.
@@ -27,12 +27,24 @@ impl ProgressCommits {
             .iter()
             .map(|position| position.tp.clone())
             .collect();
+        let commits = positions
+            .iter()
+            .filter_map(|it| Some((&it.tp, it.committed()?)));
+        let copied = copied_maps::find(group, commits)?;
         let mut progress = BTreeMap::new();
         for (position, (tp, end)) in positions.iter().zip(group.log_ends(&partitions)?) {
             let Some(ranges_sent) = selection.0.get(&tp.partition) else {
                 continue;
             };
-            let map = position.starting_progress()?.clipped();
+            let mut map = position.starting_progress()?.clipped();
+            if copied.contains(&tp) {
+                let start = position
+                    .log
+                    .clone()?
+                    .start
+                    .max(position.expected_commit().offset);
+                map = HoleMap::caught_up(offset(start).min(map.base()));
+            }
             if encode_map(&with_sent(&map, ranges_sent)).is_none() {
                 return Err(CommandError::Rejected {
                     name: "too_long",

@@ -41,7 +41,7 @@ use self::catch_up::CatchUpConsumer;
 use self::causal::reader::CausalReader;
 use self::commits::{CommitWork, Committer, ReadBack, Transactor, TransactorState};
 use self::prepare::PreparingThreads;
-use self::restore::{RestorePolicy, Restorer};
+use self::restore::{EpochCheck, RestorePolicy, Restorer};
 use self::sends::Sends;
 use self::spawn::LazyThread;
 use self::topic_query::TopicFetcher;
@@ -115,12 +115,12 @@ impl KafkaThreads<'_> {
             .riders
             .log_compatibility_notice(self.settings.remembers_failures);
         let commits = self.start_commits()?;
-        let restores = self.start_restorer()?;
         let provider = self.settings.token_provider.clone();
         let token_source = provider.clone().map(|provider| TokenSource {
             provider,
             runtime: self.runtime.clone(),
         });
+        let restores = self.start_restorer(token_source.clone())?;
         let fetcher = TopicFetcher {
             group: self.group.clone(),
             responses: self.responses.clone(),
@@ -258,11 +258,15 @@ impl KafkaThreads<'_> {
             .map(Commits::Transactional)
     }
 
-    fn start_restorer(&self) -> Result<Sender<RestoreJob>, StartError> {
+    fn start_restorer(
+        &self,
+        tokens: Option<TokenSource>,
+    ) -> Result<Sender<RestoreJob>, StartError> {
         let settings = self.settings;
         let restorer = Restorer {
             group: self.group.clone(),
             policy: RestorePolicy::of(settings),
+            epoch_check: EpochCheck::new(settings, tokens),
             in_doubt_wait: max_commit_lifetime(&settings.client.client),
             responses: self.responses.clone(),
         };

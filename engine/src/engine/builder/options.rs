@@ -163,7 +163,7 @@ impl Builder {
     }
 
     /// Sets the format in which commits store the hole map; both are always read. Default: [`MapFormat::Compact`], which
-    /// detects that MirrorMaker 2 has translated the offset.
+    /// detects that MirrorMaker 2 has copied it to another cluster.
     ///
     /// Choose [`MapFormat::Java`] while the group has members of Keyway 0.1.0 or may return to Java's Parallel Consumer
     /// without `keyway group scrub`, and for a broker that counts `offset.metadata.max.bytes` in bytes.
@@ -180,9 +180,10 @@ impl Builder {
         self
     }
 
-    /// Sets the policy for hole maps whose commit carries no leader epoch. Default: [`MapsWithoutEpoch::Accept`].
+    /// Sets the policy for hole maps whose commit carries no leader epoch. By default a compact map is discarded as a copy
+    /// from another cluster, and one in Java's format is used.
     pub fn maps_without_epoch(mut self, policy: MapsWithoutEpoch) -> Self {
-        self.maps_without_epoch = policy;
+        self.maps_without_epoch = Some(policy);
         self
     }
 

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use keyway_rider::BadMetadata;
 
 use super::RestorePolicy;
+use super::epochs::find_missing_epochs;
 use super::pre_join::PreJoinSnapshot;
 use super::queries::fetch_commits;
 use super::start_offset::resolve;
@@ -23,22 +24,29 @@ pub(crate) fn metadata_errors(
     if policy.bad_metadata != BadMetadata::Fail {
         return Ok(Vec::new());
     }
-    group.query_commits(&settings.subscription, move |client, names, timeout| {
-        let pre_join = PreJoinSnapshot::default();
-        let mut fetched = fetch_commits(
-            client,
-            names,
-            &HashMap::new(),
-            &pre_join,
-            timeout,
-            |bound| fetch_topic_ids(client, bound, timeout),
-        )?;
-        let mut errors = Vec::new();
-        for offsets in names.iter().filter_map(|name| fetched.remove(name)) {
-            let offsets = offsets?;
-            let discarded = resolve(&offsets, &policy).discarded;
-            errors.extend(discarded.map(|discarded| discarded.into_stop_reason(&offsets)));
-        }
-        Ok(errors)
-    })
+    let mut partitions =
+        group.query_commits(&settings.subscription, move |client, names, timeout| {
+            let pre_join = PreJoinSnapshot::default();
+            let mut fetched = fetch_commits(
+                client,
+                names,
+                &HashMap::new(),
+                &pre_join,
+                timeout,
+                |bound| fetch_topic_ids(client, bound, timeout),
+            )?;
+            names
+                .iter()
+                .filter_map(|name| fetched.remove(name))
+                .collect()
+        })?;
+    let unchecked = partitions
+        .iter_mut()
+        .filter(|it| it.needs_epoch_check(&policy));
+    find_missing_epochs(group, unchecked.collect())?;
+    let errors = partitions.iter().filter_map(|offsets| {
+        let discarded = resolve(offsets, &policy).discarded?;
+        Some(discarded.into_stop_reason(offsets))
+    });
+    Ok(errors.collect())
 }

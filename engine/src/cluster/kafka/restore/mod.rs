@@ -16,6 +16,7 @@
 
 #[cfg(feature = "serde")]
 pub(crate) mod dry_run;
+mod epochs;
 mod pending_job;
 mod pre_join;
 mod queries;
@@ -31,6 +32,7 @@ use keyway_core::RiderSource;
 use keyway_offsets::Offset;
 use keyway_rider::BadMetadata;
 
+pub(crate) use self::epochs::EpochCheck;
 use self::pending_job::PendingJob;
 use self::pre_join::PreJoinSnapshot;
 use self::start_offset::{PartitionOffsets, resolve};
@@ -51,7 +53,7 @@ pub(crate) struct RestorePolicy {
     pub(crate) start: StartAt,
     pub(crate) resets: OffsetResets,
     pub(crate) bad_metadata: BadMetadata,
-    pub(crate) maps_without_epoch: MapsWithoutEpoch,
+    pub(crate) maps_without_epoch: Option<MapsWithoutEpoch>,
     pub(crate) max_window: u64,
     /// True for a member with a supplier or a rider state. Any other would answer an unreadable rider with the marker.
     pub(crate) expects_rider: bool,
@@ -84,6 +86,7 @@ const LOG_END_GRACE: Duration = Duration::from_secs(2);
 pub(crate) struct Restorer {
     pub(crate) group: GroupClient,
     pub(crate) policy: RestorePolicy,
+    pub(crate) epoch_check: EpochCheck,
     /// How long to wait for a timed-out commit of the same partitions before fetching their offsets. By then librdkafka
     /// has dropped the commit, unless it found no coordinator, in which case the offset fetch would fail too.
     pub(crate) in_doubt_wait: Duration,

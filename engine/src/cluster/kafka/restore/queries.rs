@@ -48,6 +48,7 @@ impl Restorer {
             fetch_commits(group, names, truncations, pre_join, REQUEST_TIMEOUT, ids)
         })?;
         self.lookup_timestamps(&mut offsets, pre_join)?;
+        self.epoch_check.run(&mut offsets, &self.policy);
         Ok(offsets)
     }
 
@@ -141,6 +142,7 @@ pub(super) fn fetch_commits(
                 committed,
                 range,
                 leader_epoch,
+                missing_epoch: None,
                 truncated_at: truncations.get(&name).copied(),
                 is_new: pre_join.is_new(&name),
                 offset_at_timestamp: None,

@@ -1,12 +1,13 @@
 //! Chooses a partition's start offset from its committed offset and its log range.
 //!
 //! Keyway commits the newest leader epoch that it has read, which covers the hole map as well as the offset. Java's
-//! Parallel Consumer and MirrorMaker 2 commit none. The former's maps are valid and the latter's are shifted, so only
-//! the user can decide about them, with `maps_without_epoch`.
+//! Parallel Consumer and MirrorMaker 2 commit none. The former's maps are valid and the latter's are shifted. Java can't
+//! write a compact map, so one that lacks an epoch is a copy. Only the user can decide about a map in Java's format, with
+//! `maps_without_epoch`.
 
 use keyway_core::Restored;
 use keyway_offsets::{Encoding, HoleMap, Offset, Partition, Progress};
-use keyway_rider::{MetadataError, Rider};
+use keyway_rider::{MetadataError, Rider, bound_of};
 
 use super::RestorePolicy;
 use crate::api::errors::stop::StopReason;
@@ -23,6 +24,8 @@ pub(super) struct PartitionOffsets {
     pub(super) range: LogRange,
     /// The log's latest leader epoch, if the broker reports one.
     pub(super) leader_epoch: Option<i32>,
+    /// The log's latest leader epoch, if the hole map lacks an epoch although the log's records have them.
+    pub(super) missing_epoch: Option<i32>,
     /// The truncation offset, if the log was found to be truncated.
     pub(super) truncated_at: Option<i64>,
     /// True if the partition was created since the group first saw its topic.
@@ -99,6 +102,23 @@ impl PartitionOffsets {
         Metadata { progress, rider }
     }
 
+    /// Returns true if the start depends on [`missing_epoch`](Self::missing_epoch).
+    pub(super) fn needs_epoch_check(&self, policy: &RestorePolicy) -> bool {
+        let has_map_in_log = |committed| {
+            let progress = self.metadata(committed, policy).progress;
+            let log = self.range.start..self.range.end;
+            progress.is_ok_and(|it| it.map().span() > 0 && log.contains(&it.map().highest()))
+        };
+        self.committed.leader_epoch.is_none()
+            && self.leader_epoch.is_some()
+            && policy.maps_without_epoch != Some(MapsWithoutEpoch::Discard)
+            && self
+                .committed
+                .offset
+                .and_then(Offset::new)
+                .is_some_and(has_map_in_log)
+    }
+
     /// Returns true if there was a leader election since the commit. An election that loses records raises the epoch. A
     /// log that is shorter for any other reason is unrelated to the one that was read.
     fn has_newer_leader(&self) -> bool {
@@ -142,6 +162,8 @@ pub(super) fn resolve(offsets: &PartitionOffsets, policy: &RestorePolicy) -> Res
     let (progress, rider, discarded) = usable_parts(metadata, truncated_at, offsets, policy);
     let resume_at = truncated_at.map_or(committed, |offset| committed.min(offset));
     let start = resume_at.max(at(offsets.range.start));
+    // The member may commit a map before it has read a record. Without an epoch, the next owner would take that for a copy.
+    let missing_epoch = offsets.missing_epoch.filter(|_| progress.is_some());
     Resolution {
         epoch_bound: epoch_bound(
             offsets,
@@ -153,7 +175,7 @@ pub(super) fn resolve(offsets: &PartitionOffsets, policy: &RestorePolicy) -> Res
             committed: Some(committed),
             start,
             map: progress.as_ref().map(Progress::clipped),
-            leader_epoch: offsets.committed.leader_epoch,
+            leader_epoch: offsets.committed.leader_epoch.or(missing_epoch),
             rider,
         },
         with_key_offsets: progress.filter(|progress| !progress.key_offsets().is_empty()),
@@ -269,23 +291,32 @@ fn usable_hole_map(
             offsets,
         ));
     }
-    if offsets.committed.leader_epoch.is_none() {
-        if policy.maps_without_epoch == MapsWithoutEpoch::Discard {
-            return Err(Discarded {
-                reason: "no_leader_epoch",
-                detail: "the commit carries no leader epoch, as after a copy from another cluster"
-                    .to_owned(),
-            });
-        }
-        WARN_MISSING_EPOCH.call_once(|| {
-            tracing::warn!(
-                runbook = runbook::METADATA_DISCARDED,
-                "using a hole map without a leader epoch, as Java's engine writes them; if this group was copied \
-                 from another cluster set `maps_without_epoch` to `Discard`"
-            );
+    if offsets.committed.leader_epoch.is_none() && is_taken_for_copy(offsets, policy) {
+        return Err(Discarded {
+            reason: "no_leader_epoch",
+            detail: "the commit carries no leader epoch, as after a copy from another cluster"
+                .to_owned(),
         });
     }
     Ok(Some(progress))
+}
+
+/// Returns true if a hole map without a leader epoch must be discarded. Warns once of a map that only the user can decide about.
+fn is_taken_for_copy(offsets: &PartitionOffsets, policy: &RestorePolicy) -> bool {
+    if let Some(policy) = policy.maps_without_epoch {
+        return policy == MapsWithoutEpoch::Discard;
+    }
+    if bound_of(&offsets.committed.metadata).is_some() {
+        return offsets.missing_epoch.is_some();
+    }
+    WARN_MISSING_EPOCH.call_once(|| {
+        tracing::warn!(
+            runbook = runbook::METADATA_DISCARDED,
+            "using a hole map without a leader epoch, as Java's engine writes them; if this group was copied \
+             from another cluster set `maps_without_epoch` to `Discard`"
+        );
+    });
+    false
 }
 
 static WARN_MISSING_EPOCH: std::sync::Once = std::sync::Once::new();
@@ -323,7 +354,7 @@ mod tests {
         start: StartAt::Earliest,
         resets: crate::config::resolved::OffsetResets::Always,
         bad_metadata: BadMetadata::Ignore,
-        maps_without_epoch: MapsWithoutEpoch::Accept,
+        maps_without_epoch: None,
         max_window: 1 << 28,
         expects_rider: false,
     };
@@ -342,6 +373,7 @@ mod tests {
                 end: range.1,
             },
             leader_epoch: Some(3),
+            missing_epoch: None,
             truncated_at: None,
             is_new: false,
             offset_at_timestamp: None,
@@ -458,7 +490,7 @@ mod tests {
         let mut mirrored = offsets(Some(100), &metadata_with_rider(), (0, 200));
         mirrored.committed.leader_epoch = None;
         let policy = RestorePolicy {
-            maps_without_epoch: MapsWithoutEpoch::Discard,
+            maps_without_epoch: Some(MapsWithoutEpoch::Discard),
             ..POLICY
         };
         let (restored, discarded) = resolve(&mirrored, &policy);
@@ -521,19 +553,49 @@ mod tests {
         }
     }
 
-    /// Regression test: `MapsWithoutEpoch::Discard` must drop a hole map whose commit has no leader epoch.
     #[test]
-    fn discard_policy_drops_map_without_epoch() {
-        let mut offsets = offsets(Some(100), &text(), (0, 200));
-        offsets.committed.leader_epoch = None;
-        assert!(resolve(&offsets, &POLICY).0.map.is_some());
-        let policy = RestorePolicy {
-            maps_without_epoch: MapsWithoutEpoch::Discard,
-            ..POLICY
+    fn map_without_epoch_follows_format_log_and_policy() {
+        use MapsWithoutEpoch::{Accept, Discard};
+        let map = HoleMap::new(at(100), 109, [OffsetRange::single(at(100))]).expect("a map");
+        let compact = keyway_rider::CommitMap::compact(&map, &Default::default(), None);
+        let compact = compact
+            .with(&keyway_rider::Offer::Nothing)
+            .text
+            .into_bytes();
+        for (text, missing_epoch, maps_without_epoch, is_used) in [
+            (&compact, Some(3), None, false),
+            (&compact, None, None, true),
+            (&compact, Some(3), Some(Accept), true),
+            (&compact, None, Some(Discard), false),
+            (&text(), Some(3), None, true),
+            (&text(), None, Some(Discard), false),
+        ] {
+            let mut offsets = offsets(Some(100), text, (0, 200));
+            (offsets.committed.leader_epoch, offsets.missing_epoch) = (None, missing_epoch);
+            let policy = RestorePolicy {
+                maps_without_epoch,
+                ..POLICY
+            };
+            let (restored, discarded) = resolve(&offsets, &policy);
+            assert_eq!(restored.map.is_some(), is_used);
+            assert_eq!(restored.leader_epoch, missing_epoch.filter(|_| is_used));
+            let reason = discarded.map(|discarded| discarded.reason);
+            assert_eq!(reason, (!is_used).then_some("no_leader_epoch"));
+        }
+    }
+
+    #[test]
+    fn only_a_map_without_epoch_needs_the_log() {
+        let needs_check = |text: &[u8], committed, log, range| {
+            let mut offsets = offsets(Some(100), text, range);
+            (offsets.committed.leader_epoch, offsets.leader_epoch) = (committed, log);
+            offsets.needs_epoch_check(&POLICY)
         };
-        let (restored, discarded) = resolve(&offsets, &policy);
-        assert_eq!(discarded.expect("discarded").reason, "no_leader_epoch");
-        assert!(restored.map.is_none());
+        assert!(needs_check(&text(), None, Some(3), (0, 200)));
+        assert!(!needs_check(&text(), Some(3), Some(3), (0, 200)));
+        assert!(!needs_check(&text(), None, None, (0, 200)));
+        assert!(!needs_check(&text(), None, Some(3), (110, 200)));
+        assert!(!needs_check(b"", None, Some(3), (0, 200)));
     }
 
     /// Resolves a commit with base 100, highest offset 109 and a hole at 100, in a log with a newer leader that was
