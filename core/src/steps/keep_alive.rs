@@ -15,9 +15,11 @@ impl<P> Partition<P> {
     fn can_keep_alive(&self) -> bool {
         let is_stored_commit_known =
             self.committed.is_stored_commit_known() || mutated(Mutant::KeepAliveWhileAmbiguous);
-        // The outputs of a call that ends late in a long revoke need the lease too.
+        // The outputs of a call that ends late in a long revoke need the lease too. An ordered stream's unacknowledged records
+        // count as outputs in flight.
+        let is_awaited = self.in_flight > 0 || self.outputs_in_flight > 0;
         let is_running =
-            self.phase == Phase::Assigned || (self.phase == Phase::Revoking && self.in_flight > 0);
+            self.phase == Phase::Assigned || (self.phase == Phase::Revoking && is_awaited);
         is_running
             && self.committed_offset.is_some()
             && is_stored_commit_known
