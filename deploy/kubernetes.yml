@@ -14,7 +14,6 @@ data:
     http-admin = "/run/secrets/keyway/token"
     defer-keys = true
     grace = "25s" # 5 s less than terminationGracePeriodSeconds
-    revoke-wait = "25s" # how long a partition that moves waits for its calls. Its pod fetches nothing meanwhile
 
     [kafka]
     # KIP-848: a rebalance pauses only the pods that give up a partition. For a running group, see docs/deployment.md first.
@@ -25,7 +24,7 @@ data:
     url = "http://billing-api:8080/orders"
     content-type = "application/json"
     concurrency = 64
-    timeout = "20s" # less than grace and revoke-wait, so that a rollout repeats no call
+    timeout = "20s" # less than grace, so that a rollout repeats no call
 
     [retry]
     attempts = 10

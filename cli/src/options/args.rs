@@ -166,9 +166,9 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N/s|N/min", value_parser = parse::rate)]
     pub(crate) key_rate: Option<Rate>,
 
-    /// How long a rebalance waits for in-flight calls [default: 10s]
+    /// How long a rebalance waits for in-flight calls [default: a third of max.poll.interval.ms, so 100s]
     ///
-    /// Calls that take longer are repeated by the partition's next owner. It must be below half of max.poll.interval.ms.
+    /// Calls that take longer overlap with the partition's next owner, which repeats them. It must be below half of max.poll.interval.ms.
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     pub(crate) revoke_wait: Option<Duration>,
 

@@ -56,8 +56,8 @@ pub(crate) enum Signal {
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct ShutdownOptions {
     /// Timeout for the graceful shutdown after a signal, including the final commit and leaving the group. Shortly
-    /// before it expires, in-flight handlers are abandoned; another member reprocesses their records. Keep it below the
-    /// time after which the process is killed: 10s with "docker stop", 30s in Kubernetes
+    /// before it expires, in-flight handlers are abandoned; another member reprocesses their records once this one's
+    /// session has expired. Keep it below the time after which the process is killed: 10s with "docker stop", 30s in Kubernetes
     #[arg(long, value_name = "DURATION", default_value = "25s", value_parser = parse::duration)]
     pub(crate) grace: Duration,
 

@@ -22,7 +22,13 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// flight.
     #[doc(alias = "in flight")]
     pub fn is_quiet(&self, slot: PartitionSlot) -> bool {
-        self.partitions[slot.index()].in_flight == 0 && !self.has_writes_in_flight(slot)
+        !self.has_records_at_workers(slot) && !self.has_writes_in_flight(slot)
+    }
+
+    /// Returns true if the partition's current assignment has a record that is in a call, or queued for one.
+    #[doc(hidden)]
+    pub fn has_records_at_workers(&self, slot: PartitionSlot) -> bool {
+        self.partitions[slot.index()].in_flight > 0
     }
 
     /// Returns true if the partition's current assignment has an output or a dead letter in flight.

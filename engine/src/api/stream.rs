@@ -21,7 +21,7 @@ use std::task::{Context, Poll, Waker};
 use futures_core::Stream;
 use tokio::sync::{Notify, oneshot};
 
-pub(crate) use self::ticket::{LaneChannel, StreamAck, Ticket, TicketId};
+pub(crate) use self::ticket::{AbandonedLane, LaneChannel, StreamAck, Ticket, TicketId};
 use crate::api::outcome::Outcome;
 use crate::api::record::Record;
 use crate::base::runtime;
@@ -197,7 +197,10 @@ impl Drop for Ack {
     fn drop(&mut self) {
         match &self.reply {
             Some(Reply::Member(_)) if !self.is_yielded => self.send(Outcome::NotTaken),
-            Some(_) if DroppedBy::current() == DroppedBy::Runtime => {
+            Some(reply) if DroppedBy::current() == DroppedBy::Runtime => {
+                if let Reply::Member(ticket) = reply {
+                    ticket.interrupt();
+                }
                 self.send(Outcome::Unavailable(ACK_INTERRUPTED.into()));
             }
             Some(Reply::Member(_)) => self.send(Outcome::Failed(ACK_DROPPED.into())),

@@ -37,8 +37,8 @@ use self::jobs::writes::{Job, SendJob, WriterReply};
 use self::retention::Retention;
 use crate::api::hooks::Preparers;
 use crate::kafka::{
-    ClientError, FetchStats, LeaveOutcome, Membership, NativeRecord, SourceEvent, Start,
-    TopicPartition,
+    ClientError, DeferredLeave, FetchStats, LeaveOutcome, Membership, NativeRecord, SourceEvent,
+    Start, TopicPartition,
 };
 
 /// The connection of one group member to its cluster.
@@ -179,6 +179,9 @@ pub(crate) trait Cluster {
 
     /// Leaves the group gracefully. Whatever is not done `within` this time continues in the background.
     fn leave(self, within: Duration) -> LeaveOutcome;
+
+    /// Keeps the member's partitions in the background until the leave is due, and then leaves the group. Returns at once.
+    fn leave_later(self, leave: DeferredLeave);
 
     /// Stops as if crashed: releases no partitions and does not notify the coordinator.
     fn abandon(self);

@@ -11,6 +11,7 @@ pub(crate) mod key_isolation;
 pub(crate) mod limits;
 pub(crate) mod resolved;
 pub(crate) mod retry;
+pub(crate) mod revoke_wait;
 pub(crate) mod route;
 pub(crate) mod sequencing;
 pub(crate) mod tenants;

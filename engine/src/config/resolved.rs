@@ -24,6 +24,7 @@ use crate::config::fetch_size::FetchSizing;
 use crate::config::filter::RecordFilter;
 use crate::config::key_isolation::KeyIsolation;
 use crate::config::limits::{self, Change, Rate};
+use crate::config::revoke_wait::RevokeWait;
 use crate::config::route::RoutePlan;
 use crate::config::sequencing::Sequencing;
 use crate::config::transactional_id::TransactionalId;
@@ -146,7 +147,7 @@ pub(crate) struct Settings {
     /// True if a distant transaction may send its offsets beside its outputs.
     pub(crate) overlaps_offsets: bool,
     pub(crate) commit_timeout: Duration,
-    pub(crate) revoke_wait: Duration,
+    pub(crate) revoke_wait: RevokeWait,
     /// The length of the membership lease, if it was set. Zero turns it off.
     pub(crate) lease: Option<Duration>,
     pub(crate) record_limit: Option<u64>,

@@ -265,6 +265,10 @@ impl Engine {
     /// kept for the commit. Buffered records and retries that are due later are left to the group's next member. Cuts a
     /// running drain short. Returns at once; see [`Engine::wait`].
     ///
+    /// Calls that are still running then are abandoned. The engine ends on time, but its partitions move only when those calls have
+    /// ended, or a session timeout later. If the process exits first, they move when its session expires. That wait does not apply
+    /// to a static member, or to a call that was already older than [`revoke_wait`](crate::Builder::revoke_wait).
+    ///
     /// If no broker responds, the final commit and leaving the group are abandoned, at most 3 s after `within`.
     #[doc(alias("shutdown", "graceful_shutdown"))]
     pub fn stop(&self, within: Duration) {

@@ -123,11 +123,7 @@ fn leave(
     static_member: StaticMember,
 ) -> LeaveOutcome {
     let client = shared.client();
-    let mut poller = LeavePoller {
-        shared,
-        rebalance,
-        batch: Batch::default(),
-    };
+    let mut poller = LeavePoller::new(shared, rebalance);
     poller.rebalance.respond_empty(shared, false);
 
     let timeout = unsubscribe_timeout(shared, static_member);
@@ -179,8 +175,23 @@ struct LeavePoller<'s> {
     batch: Batch,
 }
 
-impl LeavePoller<'_> {
+impl<'s> LeavePoller<'s> {
+    fn new(shared: &'s SharedClient, rebalance: &'s mut Rebalance) -> Self {
+        Self {
+            shared,
+            rebalance,
+            batch: Batch::default(),
+        }
+    }
+
     fn poll(&mut self, closing: bool) {
+        for callback in self.receive() {
+            self.record(callback);
+            self.rebalance.respond_empty(self.shared, closing);
+        }
+    }
+
+    fn receive(&mut self) -> Vec<CallbackEvent> {
         const BATCH: usize = 1_000;
         let (mut records, mut failures) = (Vec::new(), Vec::new());
         self.shared.client().receive(
@@ -190,34 +201,61 @@ impl LeavePoller<'_> {
             &mut records,
             &mut failures,
         );
-        for callback in self.shared.client().take_events() {
-            match callback {
-                CallbackEvent::Assign { protocol, .. } => self.rebalance.assign_announced(protocol),
-                CallbackEvent::Revoke {
-                    partitions,
-                    protocol,
-                    ..
-                } => {
-                    let partitions = partitions
-                        .into_iter()
-                        .map(|(topic, partition)| TopicPartition::new(topic, partition))
-                        .collect();
-                    self.rebalance.revoke_announced(protocol, partitions);
-                }
-                CallbackEvent::Error { .. }
-                | CallbackEvent::Statistics(_)
-                | CallbackEvent::TokenRefresh => {}
+        self.shared.client().take_events()
+    }
+
+    fn record(&mut self, callback: CallbackEvent) {
+        match callback {
+            CallbackEvent::Assign { protocol, .. } => self.rebalance.assign_announced(protocol),
+            CallbackEvent::Revoke {
+                partitions,
+                protocol,
+                ..
+            } => {
+                let partitions = partitions
+                    .into_iter()
+                    .map(|(topic, partition)| TopicPartition::new(topic, partition))
+                    .collect();
+                self.rebalance.revoke_announced(protocol, partitions);
             }
-            self.rebalance.respond_empty(self.shared, closing);
+            CallbackEvent::Error { .. }
+            | CallbackEvent::Statistics(_)
+            | CallbackEvent::TokenRefresh => {}
+        }
+    }
+}
+
+/// A leave that waits for the calls that a stop has abandoned.
+pub(crate) struct DeferredLeave {
+    /// Returns true once they have ended.
+    pub(crate) is_due: Box<dyn FnMut() -> bool + Send>,
+    pub(crate) timeout: Duration,
+}
+
+impl DeferredLeave {
+    /// Keeps the member's partitions until the leave is due, or they are lost.
+    ///
+    /// A rebalance gets no response meanwhile, so the group waits. librdkafka (2.16.0) goes on sending heartbeats under every
+    /// protocol, but would leave without a poll for `max.poll.interval.ms`. It sends nothing when the process exits.
+    fn wait(mut self, shared: &SharedClient, rebalance: &mut Rebalance) {
+        let mut poller = LeavePoller::new(shared, rebalance);
+        let (deadline, mut is_lost) = (Instant::now() + self.timeout, false);
+        while !is_lost && Instant::now() < deadline && !(self.is_due)() {
+            for callback in poller.receive() {
+                is_lost |= matches!(callback, CallbackEvent::Revoke { lost: true, .. });
+                poller.record(callback);
+            }
         }
     }
 }
 
 /// How a dropped source leaves its group.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) enum LeaveMode {
     /// Notifies the coordinator, and reports the outcome if someone waits for it.
     Leave(StaticMember, Option<Sender<LeaveOutcome>>),
+    /// Notifies the coordinator later.
+    Deferred(DeferredLeave),
     /// Sends nothing, like a crashed process. The group notices after the session timeout.
     #[default]
     None,
@@ -234,13 +272,14 @@ pub(super) fn start(
     shared.begin_leave();
     shared.client().stop_rebootstrap();
     let kept = Arc::clone(&shared);
-    // The application may keep records for as long as it likes, so the engine's end does not wait for them.
+    // The application may keep records and calls for as long as it likes, so the engine's end does not wait for them.
     let watched = Arc::clone(&shared);
-    let has_records = move || watched.client().live() > 0;
+    let is_deferred = matches!(leave_mode, LeaveMode::Deferred(_));
+    let is_blocked = move || is_deferred || watched.client().live() > 0;
     let body = move || close(shared, rebalance, timeout, leave_mode);
     let closer = thread::Builder::new()
         .name("keyway-close".to_owned())
-        .spawn(ClientScope::current().track(has_records, body));
+        .spawn(ClientScope::current().track(is_blocked, body));
     if let Err(error) = closer {
         leak(
             kept,
@@ -257,10 +296,18 @@ fn close(
 ) {
     // Waits for a group call of another thread that began before the leave.
     drop(shared.lock());
-    if let LeaveMode::Leave(static_member, waiter) = leave_mode {
-        let outcome = leave(&shared, &mut rebalance, static_member);
-        // The waiter may have timed out.
-        let _ = waiter.map(|waiter| waiter.send(outcome));
+    match leave_mode {
+        LeaveMode::Leave(static_member, waiter) => {
+            let outcome = leave(&shared, &mut rebalance, static_member);
+            // The waiter may have timed out.
+            let _ = waiter.map(|waiter| waiter.send(outcome));
+        }
+        LeaveMode::Deferred(deferred) => {
+            deferred.wait(&shared, &mut rebalance);
+            let outcome = leave(&shared, &mut rebalance, StaticMember::Stays);
+            tracing::debug!(?outcome, "the deferred leave has ended");
+        }
+        LeaveMode::None => {}
     }
     let client = shared.client();
     client.reject_calls();

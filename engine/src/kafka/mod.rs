@@ -74,7 +74,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub(crate) use admin::{AdminClient, Coordinator, TokenRequester};
-pub(crate) use close::{LeaveOutcome, StaticMember};
+pub(crate) use close::{DeferredLeave, LeaveOutcome, StaticMember};
 #[cfg(feature = "serde")]
 pub(crate) use config::translate_jaas;
 pub use config::{ConfigError, certificates};

@@ -22,7 +22,7 @@ use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 pub(crate) use self::events::SourceEvent;
 use self::events::TopicNames;
 use self::subscription::Subscription;
-use super::close::{self, LeaveMode, LeaveOutcome, StaticMember};
+use super::close::{self, DeferredLeave, LeaveMode, LeaveOutcome, StaticMember};
 use super::errors::ClientError;
 use super::group::{SharedClient, list_of};
 use super::native::{
@@ -413,6 +413,11 @@ impl Source {
         outcome
             .recv_timeout(within)
             .unwrap_or(LeaveOutcome::Unfinished)
+    }
+
+    /// Leaves the group in the background, once that is due.
+    pub(crate) fn leave_later(mut self, leave: DeferredLeave) {
+        self.leave_mode = LeaveMode::Deferred(leave);
     }
 
     /// Stops like a crashed process: releases no partitions and does not notify the coordinator.

@@ -17,6 +17,7 @@
 
 mod actions;
 mod assignments;
+mod awaited;
 mod causal;
 mod context;
 mod core_config;

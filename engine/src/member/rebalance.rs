@@ -20,7 +20,9 @@ use std::slice;
 use keyway_core::{PartitionSlot, Timestamp};
 
 use super::Member;
+use super::awaited::Awaited;
 use super::context::warn_on_error;
+use super::gate::EngineCore;
 use super::partitions::Restore;
 use super::slots::{SlottedPartition, without_slots};
 use crate::cluster::Cluster;
@@ -113,7 +115,15 @@ impl<C: Cluster> Member<C> {
 
     /// Finishes the revoke in progress once it has nothing more to wait for, and rejoins the group when that is due.
     pub(super) fn poll_rebalance(&mut self, now: Timestamp) {
-        if let Some(revoked) = self.membership.poll_revoke(&mut self.core, &self.cx, now) {
+        let (handlers, writes, cx) = (&self.handlers, &self.writes, &self.cx);
+        let is_running = |core: &EngineCore, awaited: &Awaited| {
+            !handlers.running_calls(core, cx, awaited).is_empty()
+                || writes.awaits_stream_ack(cx, awaited)
+        };
+        let revoked = self
+            .membership
+            .poll_revoke(&mut self.core, cx, is_running, now);
+        if let Some(revoked) = revoked {
             self.finish_revoke(&revoked, now);
         }
         if !self.shutdown.is_in_progress() {

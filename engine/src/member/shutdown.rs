@@ -12,6 +12,7 @@
 //! ```
 //! A supervisor kills a process that exceeds its grace period, so all of this fits within the deadline. Only when the timeout
 //! is very short, or a broker is slow, may the final commit and leaving overrun a little: skipping them would repeat more records.
+//! A member that abandons calls ends in time too, and defers leaving (`leave.rs`).
 
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(super) struct Shutdown {
     record_limit: Option<u64>,
     /// Set once a shutdown has begun.
     plan: Option<ShutdownPlan>,
+    /// When the first request arrived.
+    began_at: Timestamp,
     /// The error that caused the shutdown; `None` if it was requested.
     error: Option<StopReason>,
     /// True if the member exits immediately, as in a crash.
@@ -53,6 +56,7 @@ impl Shutdown {
             commit_timeout: settings.commit_timeout,
             record_limit: settings.record_limit,
             plan: None,
+            began_at: Timestamp::ZERO,
             error: None,
             is_abandoned: false,
             dropped_uncommitted: false,
@@ -62,6 +66,10 @@ impl Shutdown {
     /// Returns true once a shutdown has begun. From then on, no assignment is accepted and nothing is fetched.
     pub(super) fn is_in_progress(&self) -> bool {
         self.plan.is_some()
+    }
+
+    pub(super) fn began_at(&self) -> Timestamp {
+        self.began_at
     }
 
     pub(super) fn has_record_limit(&self) -> bool {
@@ -269,6 +277,7 @@ impl<C: Cluster> Member<C> {
     pub(super) fn begin_shutdown(&mut self, plan: ShutdownPlan, now: Timestamp) {
         let is_first = !self.shutdown.is_in_progress();
         if is_first {
+            self.shutdown.began_at = now;
             self.cx
                 .record_event("stopping", "the engine is stopping".to_owned());
         }

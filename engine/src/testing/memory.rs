@@ -54,8 +54,8 @@ use crate::cluster::owned::OwnedPartitions;
 use crate::cluster::{Cluster, Response};
 use crate::config::resolved::{OffsetResets, Settings, StartAt};
 use crate::kafka::{
-    ClientError, FetchStats, LeaveOutcome, Membership, NativeRecord, OutputEnds, SourceEvent,
-    Start, TopicPartition,
+    ClientError, DeferredLeave, FetchStats, LeaveOutcome, Membership, NativeRecord, OutputEnds,
+    SourceEvent, Start, TopicPartition,
 };
 use crate::testing::log::Log;
 
@@ -519,6 +519,8 @@ impl Cluster for MemoryCluster {
     fn leave(self, _within: Duration) -> LeaveOutcome {
         LeaveOutcome::Left
     }
+
+    fn leave_later(self, _leave: DeferredLeave) {}
 
     fn abandon(self) {}
 }

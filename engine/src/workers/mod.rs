@@ -215,6 +215,12 @@ impl WorkerPool {
         self.queue_pool().is_some_and(Pool::has_lost_runtime)
     }
 
+    /// Like [`WorkerPool::has_lost_runtime`], but true even before the runtime drops its first call. It spawns a task.
+    pub(crate) fn is_runtime_shutting_down(&self) -> bool {
+        self.queue_pool()
+            .is_some_and(Pool::is_runtime_shutting_down)
+    }
+
     /// Samples the threads of an async handler. Returns true if it has blocked all of them in most recent samples.
     pub(crate) fn sample_blocking(&mut self) -> bool {
         match &mut self.kind {
@@ -319,6 +325,15 @@ impl WorkerPool {
             PoolKind::Queue(pool) => pool.calls().for_each(|call| visit(None, call)),
             // These handlers run on the calling thread, so none is in flight now.
             PoolKind::InlineThreads(_) => {}
+        }
+    }
+
+    /// Returns true if `is_match` accepts a handler call in flight.
+    pub(crate) fn has_call(&self, mut is_match: impl FnMut(RunningCall) -> bool) -> bool {
+        match &self.kind {
+            PoolKind::Threads(pool) => pool.calls().any(|(_, call)| is_match(call)),
+            PoolKind::Queue(pool) => pool.calls().any(is_match),
+            PoolKind::InlineThreads(_) => false,
         }
     }
 

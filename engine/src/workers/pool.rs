@@ -168,6 +168,10 @@ impl Pool {
         matches!(&self.executor, Executor::Tokio(executor) if executor.has_shut_down())
     }
 
+    pub(super) fn is_runtime_shutting_down(&self) -> bool {
+        matches!(&self.executor, Executor::Tokio(executor) if executor.is_shutting_down())
+    }
+
     pub(super) fn sample_blocking(&mut self) -> bool {
         let Executor::Tokio(executor) = &mut self.executor else {
             return false;

@@ -61,6 +61,7 @@ mod riders;
 mod running;
 mod shorthands;
 mod shutdown;
+mod slow_calls;
 mod spans;
 mod status_helpers;
 mod stream_time;

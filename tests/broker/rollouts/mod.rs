@@ -3,6 +3,7 @@
 mod deployment;
 mod kept_partitions;
 mod protocol_changes;
+mod slow_calls;
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
@@ -17,7 +18,7 @@ use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedPr
 
 use self::deployment::{Deployment, Pause, Pod, replicas};
 
-/// Longer than the default `revoke_wait`, and shorter than the manifest's handler timeout.
+/// Longer than a revoke waits for writes, and shorter than the manifest's handler timeout.
 const SLOW_CALL: Duration = Duration::from_secs(16);
 
 /// One record in this many is slow.

@@ -128,6 +128,8 @@ fn settings(member: &Member) -> Builder {
         .topics([TOPIC])
         .concurrency(member.concurrency)
         .timeout(timeout)
+        // The same in each release, so that a comparison shows only the failure policy.
+        .revoke_wait(Duration::from_secs(10))
         .retry(retry)
         .dead_letters(dead_letters);
     if let Some(breaker) = member.breaker {

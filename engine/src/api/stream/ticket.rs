@@ -28,6 +28,8 @@ pub(crate) struct LaneChannel {
     replies: Replies<StreamAck>,
     /// Set by the first record that has to run again, so that no queued one passes it before the member knows.
     is_closed: AtomicBool,
+    /// Set if a runtime's shutdown has dropped an `Ack`.
+    is_interrupted: AtomicBool,
 }
 
 impl LaneChannel {
@@ -35,7 +37,23 @@ impl LaneChannel {
         Arc::new(Self {
             replies,
             is_closed: AtomicBool::new(false),
+            is_interrupted: AtomicBool::new(false),
         })
+    }
+}
+
+/// A lane whose member has stopped. Only its tickets share the channel now.
+pub(crate) struct AbandonedLane(Arc<LaneChannel>);
+
+impl AbandonedLane {
+    pub(crate) fn new(channel: Arc<LaneChannel>) -> Self {
+        Self(channel)
+    }
+
+    /// Returns true once the application has answered or dropped each `Ack`. One that its runtime has dropped does not count: the
+    /// record's write may still arrive.
+    pub(crate) fn has_finished(&mut self) -> bool {
+        Arc::get_mut(&mut self.0).is_some_and(|channel| !*channel.is_interrupted.get_mut())
     }
 }
 
@@ -48,6 +66,11 @@ pub(crate) struct Ticket {
 impl Ticket {
     pub(super) fn is_behind_nack(&self) -> bool {
         self.channel.is_closed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn interrupt(&self) {
+        // Relaxed: it is read only after this ticket's reference is gone.
+        self.channel.is_interrupted.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn send(self, outcome: Outcome) {

@@ -66,8 +66,8 @@ use crate::cluster::{Cluster, Response};
 use crate::config::resolved::Settings;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord, ProducerWaker,
-    Source, SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime,
+    ClientError, DeferredLeave, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord,
+    ProducerWaker, Source, SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime,
     transaction_timeout,
 };
 
@@ -491,6 +491,10 @@ impl Cluster for KafkaCluster {
 
     fn leave(self, within: Duration) -> LeaveOutcome {
         self.source.leave(within, StaticMember::Stays)
+    }
+
+    fn leave_later(self, leave: DeferredLeave) {
+        self.source.leave_later(leave);
     }
 
     fn abandon(self) {

@@ -254,9 +254,12 @@ impl Builder {
 
 /// # Rebalances
 impl Builder {
-    /// Sets how long a revoke waits for running handlers. Later results are ignored, and their records run again on the
-    /// partition's next owner. Default: 10 s, or a third of `max.poll.interval.ms` if that is less. It must be below
-    /// half of that property.
+    /// Sets how long a revoke waits for running handlers and their writes, and then as long again for its final commit. It must be
+    /// below half of `max.poll.interval.ms`. **A call that takes longer overlaps with the partition's next owner**, which runs
+    /// its record again.
+    ///
+    /// Default: a third of `max.poll.interval.ms`, so 100 s, for running calls and a stream's unacknowledged records. Those that
+    /// are already older than that get 10 s, and so do the writes and the final commit.
     ///
     /// During the wait, librdkafka fetches none of this member's partitions, under every group protocol.
     pub fn revoke_wait(mut self, wait: Duration) -> Self {

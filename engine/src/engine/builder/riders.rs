@@ -103,7 +103,7 @@ impl Builder {
     }
 
     /// Sets how long the supplier may take for one commit, all its partitions together. Default: 1 s. It is capped at
-    /// half of [`Builder::revoke_wait`]. It does not apply to [`Builder::rider_state`].
+    /// 5 s, or half of a [`Builder::revoke_wait`] that you set. It does not apply to [`Builder::rider_state`].
     pub fn supplier_timeout(mut self, timeout: Duration) -> Self {
         self.riders.timeout = timeout;
         self

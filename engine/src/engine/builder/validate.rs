@@ -26,6 +26,7 @@ use crate::config::key_isolation::KeyOffsetSupport;
 use crate::config::resolved::{
     CommitMode, MIN_LEASE, OffsetResets, Settings, StartAt, default_commit_interval,
 };
+use crate::config::revoke_wait::RevokeWait;
 use crate::config::route::LaneRule;
 use crate::config::route::RoutePlan;
 use crate::config::transactional_id::TransactionalId;
@@ -69,10 +70,6 @@ fn transactional_id(client: &ClientConfig) -> TransactionalId {
 /// Maximum `partition_buffer`: more records than any memory holds, and small enough that its multiples don't overflow.
 const MAX_PARTITION_BUFFER: usize = usize::MAX >> 8;
 
-/// The default `revoke_wait`, unless `max.poll.interval.ms` is too short for it: long enough for an in-flight request,
-/// and short enough not to stall the rebalance.
-const DEFAULT_REVOKE_WAIT: Duration = Duration::from_secs(10);
-
 /// # Building
 impl Builder {
     /// Checks the configuration. Opens no connection and starts no thread.
@@ -109,7 +106,7 @@ impl Builder {
         }
         let revoke_wait = self.checked_revoke_wait()?;
         let limits = self.checked_limits()?;
-        let riders = self.checked_riders(revoke_wait)?;
+        let riders = self.checked_riders(revoke_wait.base)?;
         if let Some(causal) = &self.causal {
             self.check_causal(causal, &routes, &subscription)?;
             if causal.is_copartitioned {
@@ -326,10 +323,10 @@ impl Builder {
         Ok(MemoryBudget(self.memory_budget))
     }
 
-    fn checked_revoke_wait(&self) -> Result<Duration, BuildError> {
+    fn checked_revoke_wait(&self) -> Result<RevokeWait, BuildError> {
         let interval = max_poll_interval(&self.client);
         let Some(wait) = self.revoke_wait else {
-            return Ok(DEFAULT_REVOKE_WAIT.min(interval / 3));
+            return Ok(RevokeWait::within(interval));
         };
         in_range(
             "revoke_wait",
@@ -337,7 +334,7 @@ impl Builder {
             wait < interval / 2,
             "below half of `max.poll.interval.ms`, or the member would be evicted from the group while it waits",
         )?;
-        Ok(wait)
+        Ok(RevokeWait::fixed(wait))
     }
 
     fn checked_riders(&mut self, revoke_wait: Duration) -> Result<RiderSettings, BuildError> {

@@ -1,5 +1,6 @@
 //! The handlers' side of the core: the worker pools and streams that get its records, and the reports that come back.
 
+mod awaited_calls;
 mod conflicts;
 mod failures;
 mod reports;
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use keyway_core::{RouteId, Task, Timestamp, WorkerIndex};
 
+pub(super) use self::awaited_calls::{AbandonedPool, RouteCalls};
 use self::conflicts::Conflicts;
 pub(super) use self::failures::{log_on_hold, report_skipped, rider_update_error};
 use self::reports::ProcessingStats;
@@ -28,6 +30,8 @@ pub(super) const WORKER_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 pub(crate) struct Handlers {
     /// The workers of each route.
     pools: Vec<WorkerPool>,
+    /// Whether each route's handler takes batches.
+    has_batches: Vec<bool>,
     streams: Vec<OpenStream>,
     reports: Reports,
     stuck_calls: StuckCallDetector,
@@ -43,6 +47,7 @@ impl Handlers {
         let open_stream = |route: &RoutePlan| Some(route.needs.stream.as_ref()?.open());
         Self {
             pools,
+            has_batches: Vec::from_iter(settings.routes.iter().map(|it| it.handler.is_batch())),
             streams: settings.routes.iter().filter_map(open_stream).collect(),
             reports,
             stuck_calls: StuckCallDetector::new(settings),

@@ -27,6 +27,7 @@ use keyway_core::Timestamp;
 use self::delivery::Delivery;
 use self::gap::{Gap, Repair};
 use crate::cluster::jobs::topics::{AuditResult, GroupOwners};
+use crate::config::revoke_wait::RevokeWait;
 use crate::kafka::TopicPartition;
 use crate::status::snapshot::Ownership;
 
@@ -59,8 +60,8 @@ const EPOCH_POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Audit {
     /// If true, the broker assigns, and a rejoin would not close a gap.
     has_consumer_protocol: bool,
-    /// In a cooperative rebalance, a moving partition has no owner until its revoke ends, which may take this long.
-    max_revoke: Duration,
+    /// In a cooperative rebalance, a moving partition has no owner until its revoke ends.
+    revoke_wait: RevokeWait,
     /// Another client's revoke may take up to its `max.poll.interval.ms`, for which this member's stands in.
     rebalance_timeout: Duration,
     ownership: Ownership,
@@ -110,12 +111,12 @@ struct MemberView<'a> {
 impl Audit {
     pub(super) fn new(
         has_consumer_protocol: bool,
-        revoke_wait: Duration,
+        revoke_wait: RevokeWait,
         rebalance_timeout: Duration,
     ) -> Self {
         Self {
             has_consumer_protocol,
-            max_revoke: revoke_wait.saturating_mul(2),
+            revoke_wait,
             rebalance_timeout,
             ownership: Ownership::Pending,
             schedule: Schedule::DueAt(Timestamp::ZERO),
@@ -284,11 +285,14 @@ impl Audit {
         }
         self.ownership = Ownership::Incomplete;
         // In a cooperative group the gap may be another member's slow revoke. A rebalance would wait for that member, and
-        // pause this one meanwhile. So the gap is reported, but repaired only after the rebalance timeout.
+        // pause this one meanwhile. So the gap is reported once a revoke would have ended, and repaired only after the rebalance
+        // timeout. Under the other protocols, a group is not stable during a revoke.
+        let quick_revoke = self.revoke_wait.base.saturating_mul(2);
         let [reports_from, repairs_from] = match (owners.members, is_eager) {
             (1, _) => [Duration::ZERO; 2],
-            (_, true) => [self.max_revoke; 2],
-            (_, false) => [self.max_revoke, self.rebalance_timeout],
+            (_, true) => [quick_revoke; 2],
+            _ if self.has_consumer_protocol => [quick_revoke, self.rebalance_timeout],
+            _ => [self.revoke_wait.total(), self.rebalance_timeout],
         }
         .map(|wait| self.rebalanced_at.after(wait + SETTLE_DELAY));
         let (turn, interval) = (self.turn(), self.interval());

@@ -160,10 +160,21 @@ impl Lease {
     }
 }
 
+/// Returns the session timeout. The consumer protocol does not reveal it, but whoever changes it sets the lease to two thirds of it.
+pub(super) fn session_timeout(settings: &Settings) -> Duration {
+    let configured = if settings.has_consumer_protocol() {
+        let lease = settings.lease.filter(|lease| !lease.is_zero());
+        lease.map(|lease| lease * 3 / 2)
+    } else {
+        configured_duration(&settings.client.client, "session.timeout.ms")
+    };
+    configured.unwrap_or(DEFAULT_SESSION)
+}
+
 /// Returns how long a classic session is guaranteed to last after any contact with the coordinator.
 fn guaranteed_session(settings: &Settings) -> Duration {
     let client = &settings.client.client;
-    let session = configured_duration(client, "session.timeout.ms").unwrap_or(DEFAULT_SESSION);
+    let session = session_timeout(settings);
     let heartbeat =
         configured_duration(client, "heartbeat.interval.ms").unwrap_or(DEFAULT_HEARTBEAT);
     (session - heartbeat.min(session / 2)).max(MIN_LEASE)

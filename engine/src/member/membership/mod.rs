@@ -25,23 +25,26 @@ use keyway_core::Timestamp;
 
 use self::audit::Audit;
 use self::eager_pause::EagerPause;
-use self::lease::Lease;
 pub(super) use self::lease::LeaseTimes;
+use self::lease::{Lease, session_timeout};
 use self::rejoins::Rejoins;
 use self::revoke::PendingRevoke;
+use super::awaited::Awaited;
 use super::context::Context;
 use super::slots::SlottedPartition;
 use crate::base::metrics;
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::config::resolved::Settings;
+use crate::config::revoke_wait::RevokeWait;
 use crate::kafka::{TopicPartition, max_poll_interval};
 
 /// The state of the member's rebalances and its membership lease.
 pub(crate) struct Membership {
     has_consumer_protocol: bool,
-    revoke_wait: Duration,
+    revoke_wait: RevokeWait,
     revoke: Option<PendingRevoke>,
+    max_leave_delay: Option<Duration>,
     /// True if the member has its full assignment, which may be empty.
     has_assignment: bool,
     first_assigned_at: Option<Timestamp>,
@@ -57,10 +60,13 @@ impl Membership {
     pub(crate) fn new<C: Cluster>(settings: &Settings) -> Self {
         let has_consumer_protocol = settings.has_consumer_protocol();
         let rebalance_timeout = max_poll_interval(&settings.client.client);
+        let instance_id = settings.client.client.get("group.instance.id");
+        let is_dynamic = instance_id.is_none_or(str::is_empty);
         Self {
             has_consumer_protocol,
             revoke_wait: settings.revoke_wait,
             revoke: None,
+            max_leave_delay: is_dynamic.then(|| session_timeout(settings)),
             has_assignment: false,
             first_assigned_at: None,
             eager_pause: EagerPause::default(),
@@ -79,6 +85,18 @@ impl Membership {
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = Timestamp> {
         let of_revoke = self.revoke.iter().flat_map(PendingRevoke::deadlines);
         of_revoke.chain(self.rejoins.deadline())
+    }
+
+    /// Selects the calls for which a stop that `began` then defers leaving the group.
+    pub(crate) fn awaited_at_stop(&self, cx: &Context, began: Timestamp) -> Awaited {
+        let slots = cx.slots.assigned().map(|(slot, _)| slot);
+        Awaited::new(slots, self.revoke_wait.calls, began, cx.now())
+    }
+
+    /// Returns how long a member that has stopped may stay in its group. `None` for a static member, whose successor would fence it,
+    /// or be fenced.
+    pub(crate) fn max_leave_delay(&self) -> Option<Duration> {
+        self.max_leave_delay
     }
 
     /// Records that the member has received its full assignment, which may be empty.

@@ -1,4 +1,14 @@
 //! A revoke waits for its partitions' running handlers and final commit. The other partitions continue meanwhile.
+//!
+//! ```text
+//!   revoke                                   at most `calls` later
+//!      |--- awaited calls ---|                         |
+//!                            |--- `base`: writes ---|  |
+//!                                                   |--- `base`: purge, final commit ---|
+//! ```
+//! Each phase ends as soon as it has nothing to wait for. Meanwhile the loop polls, so librdkafka keeps sending heartbeats under
+//! every protocol, and its `max.poll.interval.ms` timer never fires. But the coordinator evicts a member that has not released
+//! its partitions after that long.
 
 use keyway_core::{CommitReason, PartitionSlot, Timestamp};
 
@@ -6,7 +16,9 @@ use super::{Membership, record_rebalance};
 use crate::base::metrics;
 use crate::base::runbook;
 use crate::cluster::owned::OwnedPartitions;
+use crate::config::revoke_wait::RevokeWait;
 use crate::kafka::TopicPartition;
+use crate::member::awaited::Awaited;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::member::slots::{SlottedPartition, without_slots};
@@ -15,30 +27,34 @@ use crate::member::slots::{SlottedPartition, without_slots};
 pub(super) struct PendingRevoke {
     partitions: Vec<SlottedPartition>,
     since: Timestamp,
-    /// The deadline for running handlers.
-    handler_deadline: Timestamp,
-    /// The deadline for the purge of writes and the final commit, one more `revoke_wait` later.
-    commit_deadline: Timestamp,
+    wait: RevokeWait,
+    awaited: Awaited,
+    /// When the last awaited call was seen to have ended; `None` while one runs.
+    calls_ended_at: Option<Timestamp>,
 }
 
 impl PendingRevoke {
+    /// Returns the deadline for handlers and writes, and that for the purge of writes and the final commit.
     pub(super) fn deadlines(&self) -> [Timestamp; 2] {
-        [self.handler_deadline, self.commit_deadline]
+        let max = self.since.after(self.wait.calls);
+        let ended_at = self.calls_ended_at;
+        let of_handlers = ended_at.map_or(max, |at| at.after(self.wait.base).min(max));
+        [of_handlers, of_handlers.after(self.wait.base)]
     }
 
     /// Drives the final commit. Returns true once the handlers, the writes and that commit have finished or timed out.
     fn poll(&self, core: &mut EngineCore, owned: &OwnedPartitions, now: Timestamp) -> bool {
-        let slots: Vec<_> = self.partitions.iter().map(|(slot, _)| *slot).collect();
+        let (slots, [handler_deadline, commit_deadline]) = (self.awaited.slots(), self.deadlines());
         let is_quiet = slots.iter().all(|slot| core.is_quiet(*slot));
-        if now < self.handler_deadline && !is_quiet {
+        if now < handler_deadline && !is_quiet {
             return false;
         }
-        let is_purged = now < self.handler_deadline || purge_writes(core, owned, &slots);
+        let is_purged = now < handler_deadline || purge_writes(core, owned, slots);
         // A partition whose commits are denied, as for a deleted topic, does not delay the others.
         if slots.iter().all(|slot| core.is_settled(*slot)) {
-            return is_purged || now >= self.commit_deadline;
+            return is_purged || now >= commit_deadline;
         }
-        if now >= self.commit_deadline {
+        if now >= commit_deadline {
             tracing::warn!(
                 partitions = ?without_slots(&self.partitions),
                 runbook = runbook::LAST_COMMIT,
@@ -46,7 +62,7 @@ impl PendingRevoke {
             );
             return true;
         }
-        core.commit_now(CommitReason::Revoke, Some(&slots), now);
+        core.commit_now(CommitReason::Revoke, Some(slots), now);
         false
     }
 }
@@ -65,13 +81,19 @@ impl Membership {
         self.revoke.is_some()
     }
 
-    /// Drives the revoke in progress. Returns its partitions once it has finished waiting.
+    /// Drives the revoke in progress. Returns its partitions once it has finished waiting. `is_running` returns true while any
+    /// of these calls runs.
     pub(crate) fn poll_revoke(
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
+        is_running: impl FnOnce(&EngineCore, &Awaited) -> bool,
         now: Timestamp,
     ) -> Option<Vec<SlottedPartition>> {
+        let revoke = self.revoke.as_mut()?;
+        // A call that was admitted just before the revoke may show only at a later poll.
+        let has_calls = is_running(core, &revoke.awaited);
+        revoke.calls_ended_at = (!has_calls).then(|| revoke.calls_ended_at.unwrap_or(now));
         let revoke = self
             .revoke
             .take_if(|revoke| revoke.poll(core, &cx.owned, now))?;
@@ -115,12 +137,15 @@ impl Membership {
             cx.notify(|observer| observer.revoked(partition));
         }
         cx.shared.notify_cancelled();
-        let handler_deadline = now.after(self.revoke_wait);
+        // A call may have started since `now`.
+        let slots = partitions.iter().map(|(slot, _)| *slot);
+        let awaited = Awaited::new(slots, self.revoke_wait.calls, now, cx.now());
         self.revoke = Some(PendingRevoke {
             partitions,
             since: now,
-            handler_deadline,
-            commit_deadline: handler_deadline.after(self.revoke_wait),
+            wait: self.revoke_wait,
+            awaited,
+            calls_ended_at: None,
         });
     }
 }

@@ -22,10 +22,11 @@ use self::overdue::OverdueAcks;
 use super::Writes;
 use crate::api::outcome::Outcome;
 use crate::api::record::{Message, Record, SharedRecord};
-use crate::api::stream::{LaneChannel, StreamAck, StreamSender, Ticket};
+use crate::api::stream::{AbandonedLane, LaneChannel, StreamAck, StreamSender, Ticket};
 use crate::base::replies::Replies;
 use crate::cluster::notify::notify_observer;
 use crate::config::resolved::Settings;
+use crate::member::awaited::Awaited;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::status::snapshot::Trouble;
@@ -112,6 +113,27 @@ impl Writes {
         })
     }
 
+    /// Returns true while an awaited record of the ordered stream is unacknowledged.
+    pub(crate) fn awaits_stream_ack(&self, cx: &Context, awaited: &Awaited) -> bool {
+        let stream = self.stream.as_ref();
+        stream.is_some_and(|it| it.awaited(cx, awaited).next().is_some())
+    }
+
+    /// Stops listening to the ordered stream's acknowledgements. Returns the lanes that have awaited records with the application.
+    pub(crate) fn abandon_stream_acks(
+        &mut self,
+        cx: &Context,
+        awaited: &Awaited,
+    ) -> Vec<AbandonedLane> {
+        let Some(stream) = &mut self.stream else {
+            return Vec::new();
+        };
+        let mut lanes = std::mem::take(&mut stream.lanes);
+        let records = stream.awaited(cx, awaited);
+        let lanes = records.filter_map(|record| lanes.remove(&record.sending.at.lane));
+        lanes.map(|lane| AbandonedLane::new(lane.channel)).collect()
+    }
+
     pub(crate) fn needs_stream_acks(&self, core: &EngineCore, cx: &Context) -> bool {
         self.stream
             .as_ref()
@@ -143,6 +165,20 @@ impl OrderedStream {
             acknowledged: Vec::new(),
             paused: HashMap::default(),
             is_throttled: rates.iter().any(Option::is_some) || !route.overload.delay.is_zero(),
+        })
+    }
+
+    fn awaited<'s>(
+        &'s self,
+        cx: &'s Context,
+        awaited: &'s Awaited,
+    ) -> impl Iterator<Item = &'s Unacked> {
+        let records = self.unacked.iter().map(|(_, record)| record);
+        records.filter(|record| {
+            let at = &record.sending.at;
+            awaited.has_slot(at.slot)
+                && cx.slots.epoch(at.slot) == Some(at.epoch)
+                && !awaited.is_stuck(record.yielded_at)
         })
     }
 

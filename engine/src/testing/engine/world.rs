@@ -188,8 +188,7 @@ impl TestEngine {
         if let Some(member) = &mut self.member {
             member.cluster().queue_revoke(partition);
         }
-        // A revoke waits up to `revoke_wait` for running handlers, and as long again for the final commit.
-        let until = self.timestamp().after(self.settings.revoke_wait * 2);
+        let until = self.timestamp().after(self.settings.revoke_wait.total());
         self.run();
         while self.is_rebalancing() && self.timestamp() < until {
             self.sleep_towards(until);

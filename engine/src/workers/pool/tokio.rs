@@ -69,6 +69,10 @@ impl TokioExecutor {
         self.shutdown.has_shut_down()
     }
 
+    pub(super) fn is_shutting_down(&self) -> bool {
+        ShutdownWatch::new(&self.handle).has_shut_down()
+    }
+
     /// A runtime that has shut down drops the workers at once. Their work stays in the queue until the member stops.
     pub(super) fn start(&self, workers: impl Iterator<Item = Worker>) {
         let workers = workers.map(|worker| AsyncWorker::new(worker, self.handler.clone(), false));

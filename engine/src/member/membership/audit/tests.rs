@@ -37,7 +37,7 @@ fn run(
 }
 
 fn classic() -> Audit {
-    Audit::new(false, 10 * SECOND, 300 * SECOND)
+    Audit::new(false, RevokeWait::within(300 * SECOND), 300 * SECOND)
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn repairs_without_a_rebalance_are_limited() {
 
 #[test]
 fn consumer_protocol_only_reports() {
-    let mut audit = Audit::new(true, 10 * SECOND, 300 * SECOND);
+    let mut audit = consumer();
     assert_eq!(run(&mut audit, (0, 1), 600, |_| true).1, []);
     assert!(audit.gap.is_some_and(|gap| gap.is_confirmed));
 }
@@ -94,7 +94,7 @@ fn large_group_audits_a_gap_every_two_seconds() {
     for members in [10, 50, 200] {
         let of_member = |rank| {
             run(
-                &mut Audit::new(true, SECOND, SECOND),
+                &mut Audit::new(true, RevokeWait::fixed(SECOND), SECOND),
                 (rank, members),
                 3_000,
                 |_| true,
@@ -203,6 +203,19 @@ fn cooperative_repair_waits_for_the_rebalance_timeout() {
 }
 
 #[test]
+fn gap_is_reported_after_the_longest_revoke() {
+    for (mut audit, expected) in [(classic(), 112), (consumer(), 22)] {
+        let confirms = |second: &u32| {
+            if audit.take_due(Activity::Busy, at(*second)) {
+                audit.on_result(gap_in(1), false, at(*second));
+            }
+            audit.gap.as_ref().is_some_and(|gap| gap.is_confirmed)
+        };
+        assert_eq!((0..1_000).find(confirms), Some(expected));
+    }
+}
+
+#[test]
 fn rebalances_of_other_members_count() {
     for (rebalanced_at, generation, expected) in [
         (10, 1, Some(Repair::Resubscribe)),
@@ -222,7 +235,7 @@ fn rebalances_of_other_members_count() {
 }
 
 fn consumer() -> Audit {
-    Audit::new(true, 10 * SECOND, 300 * SECOND)
+    Audit::new(true, RevokeWait::within(300 * SECOND), 300 * SECOND)
 }
 
 /// A member that has received partition 0.
