@@ -2,13 +2,15 @@
 
 use serde_json::Value;
 
-use crate::common::{Run, assert_keys_in_order, count_events, failure_reasons};
+use crate::common::{Run, assert_keys_in_order, count_events};
+use crate::exec_child;
 use crate::http::{OK, Server};
 
 #[test]
 fn child_responds_for_each_record() {
-    let (summary, events) = Run::start(
-        "--handler exec:cat --batch 10 --concurrency 1 --generate 200,50,5 --records 200",
+    let (summary, events) = Run::with_args(
+        &["--handler", &exec_child::handler(exec_child::COMPLETE_ALL)],
+        "--batch 10 --concurrency 1 --generate 200,50,5 --records 200",
     )
     .success();
     assert_keys_in_order(&events);
@@ -19,8 +21,10 @@ fn child_responds_for_each_record() {
 }
 
 #[test]
-fn child_may_respond_with_words() {
-    let child = r#"exec:while read -r line; do case $line in *'"attempt":1'*) echo '["retry"]';; *) echo '["ok"]';; esac; done"#;
+fn child_fails_single_records() {
+    let child = &exec_child::handler(
+        r#"while read -r line; do case $line in *'"attempt":1'*) respond retry;; *) respond done;; esac; done"#,
+    );
     let (summary, _) = Run::with_args(
         &["--handler", child],
         "--batch 10 --generate 3,1,5 --records 3 --retry 1ms,1,1ms,0",
@@ -30,30 +34,26 @@ fn child_may_respond_with_words() {
 }
 
 #[test]
-fn one_response_for_a_batch_completes_nothing() {
-    let child = "exec:while read -r line; do echo ok; done";
-    let (status, _, events) = Run::with_args(
-        &["--handler", child],
-        "--batch 10 --generate 1,1,5 --until-idle 1s --retry 1",
-    )
-    .wait_for_exit();
-    assert_eq!((status.code(), count_events(&events, "done")), (Some(1), 0));
-    assert!(
-        failure_reasons(&events)
-            .iter()
-            .all(|reason| reason.contains("expected a JSON array"))
-    );
-}
-
-#[test]
-fn echo_before_the_response_stops_the_run() {
-    let child = r#"exec:while read -r line; do echo "$line"; echo '["retry"]'; done"#;
-    let (status, _, events) = Run::with_args(
-        &["--handler", child],
-        "--batch 10 --generate 100,1,5 --until-idle 1s",
-    )
-    .wait_for_exit();
-    assert!(status.code() == Some(1) && count_events(&events, "done") < 100);
+fn invalid_response_completes_nothing() {
+    for response in [
+        r#"'{"offset":0,"outcome":"done"}'"#,
+        r#"'["ok"]'"#,
+        r#"'[{"offset":0}]'"#,
+        r#"'[{"outcome":"done"}]'"#,
+        r#""$line""#,
+    ] {
+        let child = format!("exec:while read -r line; do echo {response}; done");
+        let run = Run::with_args(
+            &["--handler", &child],
+            "--batch 10 --generate 1,1,5 --records 1",
+        );
+        let (status, _, events) = run.wait_for_exit();
+        assert_eq!(
+            (status.code(), count_events(&events, "done")),
+            (Some(1), 0),
+            "{response}"
+        );
+    }
 }
 
 #[test]

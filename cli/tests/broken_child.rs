@@ -5,20 +5,18 @@ use std::fs::File;
 use tempfile::TempDir;
 
 use crate::common::{Run, count_events, keyway, poll_until};
+use crate::exec_child;
 
 /// The first child responds with `first`, and all others with `others`, after running `work`. Each logs its start and the end of its input.
 fn handler(folder: &TempDir, first: &str, (others, work): (&str, &str)) -> String {
-    format!(
-        r#"exec:cd {}; echo start >> log; word={others}; mkdir first 2>&- && word={first}
+    exec_child::handler(&format!(
+        r#"cd {}; echo start >> log; word={others}; mkdir first 2>&- && word={first}
         while read -r line; do
             [ $word = {first} ] || {work}
-            case "$line" in
-                '['*) printf '%s\n' "$line" | sed "s/{{[^}}]*}}/\"$word\"/g";;
-                *) echo $word;;
-            esac
+            respond $word
         done; echo end >> log"#,
         folder.path().display()
-    )
+    ))
 }
 
 fn start(first: &str, others: (&str, &str), options: &str) -> (Run, TempDir) {
@@ -37,7 +35,7 @@ fn broken_child_is_throttled_and_kept() {
     for (concurrency, batch) in [(2, ""), (4, ""), (2, "--batch 2")] {
         // The backlog lasts until the warning.
         let folder = tempfile::tempdir().unwrap();
-        let handler = handler(&folder, "retry", ("ok", "[ -e warned ] || sleep 0.1"));
+        let handler = handler(&folder, "retry", ("done", "[ -e warned ] || sleep 0.1"));
         let options = format!(
             "--generate 400,400,1 --records 400 --retry 1ms,1,1ms,1000000 --circuit off --concurrency {concurrency} {batch}"
         );
@@ -61,7 +59,7 @@ fn broken_child_is_throttled_and_kept() {
 #[test]
 fn broken_child_does_not_hold_the_breaker_open() {
     let options = "--generate 40,40,1 --records 40 --concurrency 8 --circuit 50%/20";
-    let (run, _folder) = start("retry", ("ok", "sleep 0.5"), options);
+    let (run, _folder) = start("retry", ("done", "sleep 0.5"), options);
     let (_, events) = run.success();
     assert_eq!(count_events(&events, "done"), 40);
     assert!(count_events(&events, "failed") > 0);
@@ -72,7 +70,7 @@ fn only_child_is_kept() {
     for traffic in ["--generate 40,40,1 --concurrency 1", "--generate 40,1,1"] {
         let (run, folder) = start(
             "retry",
-            ("ok", "true"),
+            ("done", "true"),
             &format!("{traffic} --records 40 --retry 20ms,1,1s,5"),
         );
         assert_eq!(count_events(&run.success().1, "dead"), 40);

@@ -5,6 +5,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::common::{Run, keyway, run_json, temp_file, unresponsive_port};
+use crate::exec_child;
 
 /// Runs a `keyway config` subcommand with these variables, and with `text` as the config file if given.
 fn run_config(arguments: &str, variables: &[(&str, &str)], text: Option<&str>) -> (i32, Value) {
@@ -197,7 +198,10 @@ fn values_are_trimmed() {
 fn child_environment(command: &mut Command, prefix: &str) -> String {
     let seen = temp_file("");
     let path = seen.path().display();
-    let handler = format!("exec:{prefix} sh -c 'env > {path}; cat'");
+    let handler = exec_child::handler(&format!(
+        "{prefix} env > {path}; {}",
+        exec_child::COMPLETE_ALL
+    ));
     let arguments = "--generate 1,1,1 --records 1";
     Run::from_command(command, &["--handler", &handler], arguments).success();
     std::fs::read_to_string(seen.path()).unwrap()
@@ -208,7 +212,7 @@ fn children_inherit_password_unless_avoided() {
     const NAME: &str = "KEYWAY_X_SASL_PASSWORD";
     let with_variable = |prefix| child_environment(keyway("").env(NAME, "hunter2"), prefix);
     assert!(with_variable("").contains(&format!("{NAME}=hunter2")));
-    assert!(!with_variable(&format!("exec env -u {NAME}")).contains("hunter2"));
+    assert!(!with_variable(&format!("env -u {NAME}")).contains("hunter2"));
 
     let password = temp_file("hunter2");
     let path = password.path().display();

@@ -8,16 +8,17 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Run, assert_keys_in_order, count_events, failure_reasons, keyway, run_stderr};
 use crate::count;
+use crate::exec_child;
 
 /// Returns a handler whose child reads one record per line. It runs the shell code `first` on each record's first
 /// attempt, and otherwise responds "done".
 fn child_handler(first: &str) -> String {
-    format!(
-        r#"exec:while read -r line; do
+    exec_child::handler(&format!(
+        r#"while read -r line; do
             case "$line" in *'"attempt":1,'*) {first};; esac
-            echo '{{"outcome":"done"}}'
+            respond done
         done"#
-    )
+    ))
 }
 
 fn run(handler: &str, arguments: &str) -> Run {
@@ -88,7 +89,7 @@ fn keeps_key_order_and_bounds_children() {
 #[test]
 fn echoing_large_records_does_not_deadlock() {
     let (summary, events) = run(
-        "exec:cat",
+        r#"exec:while [ -n "$(head -c 1)" ]; do printf '{"outcome":"done",'; head -n 1; done"#,
         "--handler-timeout 20s --concurrency 2 --generate 20,5,300000 --records 20",
     )
     .success();
@@ -103,8 +104,8 @@ fn echoing_large_records_does_not_deadlock() {
 #[test]
 fn response_selects_outcome() {
     for response in [
-        r#"echo '{"outcome":"dead-letter","error":"no order"}'"#,
-        "echo dead-letter",
+        r#"respond dead-letter '"error":"no order"'"#,
+        "respond dead-letter",
     ] {
         let run = run(
             &child_handler(&format!("{response}; continue")),
@@ -119,13 +120,15 @@ fn response_selects_outcome() {
 /// The outputs go to the input topic, so the test can observe them.
 #[test]
 fn response_outputs_are_produced() {
-    let handler = r#"exec:while read -r line; do
+    let handler = &exec_child::handler(
+        r#"while read -r line; do
         case "$line" in
-            *'"key":"key-'*) echo '{"outputs":[{"key":{"hex":"00ff"},"value":"v","headers":[["a",null]]}]}';;
-            *'"key":{"hex":"00ff"},"value":"v","headers":[["a",null]]'*) echo skip;;
-            *) echo '{"outcome":"stop","error":"what is that?"}';;
+            *'"key":"key-'*) respond done '"outputs":[{"key":{"hex":"00ff"},"value":"v","headers":[["a",null]]}]';;
+            *'"key":{"hex":"00ff"},"value":"v","headers":[["a",null]]'*) respond skip;;
+            *) respond stop '"error":"what is that?"';;
         esac
-    done"#;
+    done"#,
+    );
     let run = run(
         handler,
         "--output generated --allow-loop --generate 20,5,10 --until-idle 2s",
@@ -142,13 +145,16 @@ fn response_outputs_are_produced() {
 #[test]
 fn forwards_record_without_explicit_outputs() {
     let options = "--output generated.out --retry 1ms,1,1ms,1 -X message.max.bytes=2000 --generate 4,4,5000 --until-idle 2s";
-    let (_, summary, events) =
-        run("exec:while read -r line; do echo ok; done", options).wait_for_exit();
+    let (_, summary, events) = run(
+        &exec_child::handler("while read -r line; do respond done; done"),
+        options,
+    )
+    .wait_for_exit();
     assert_eq!(summary.unwrap()["failed"], 4);
     for reason in failure_reasons(&events) {
         assert!(reason.contains("generated.out"), "{reason}");
     }
-    let none = r#"exec:while read -r line; do echo '{"outputs":[]}'; done"#;
+    let none = &exec_child::handler(r#"while read -r line; do respond done '"outputs":[]'; done"#);
     let (summary, _) = run(none, options).success();
     assert_eq!(
         (&summary["records"], &summary["failed"]),
@@ -163,10 +169,10 @@ fn forwards_record_without_explicit_outputs() {
 fn child_with_extra_response_is_retired() {
     let folder = tempfile::tempdir().unwrap();
     let seen = folder.path().join("seen");
-    let handler = format!(
-        "exec:read -r line; echo x >> {}; printf 'ok\\nok\\n'; read -r line; exit 1",
+    let handler = exec_child::handler(&format!(
+        r#"read -r line; echo x >> {}; printf '%s\n%s\n' "$(respond done)" "$(respond done)"; read -r line; exit 1"#,
         seen.display()
-    );
+    ));
     let (summary, events) =
         run(&handler, "--concurrency 1 --generate 8,8,10 --records 8").success();
     assert_eq!(
@@ -185,16 +191,16 @@ fn child_with_extra_response_is_retired() {
 fn late_response_is_not_misattributed() {
     let folder = tempfile::tempdir().unwrap();
     let finished = folder.path().join("finished");
-    let handler = format!(
-        r#"exec:while read -r line; do
+    let handler = exec_child::handler(&format!(
+        r#"while read -r line; do
             if [ -n "$before" ]; then printf '%s\n' "$before"; sleep 90; fi
-            before=$line; echo x >> {}; printf '%s\n' "$line"
+            before=$(respond done); echo x >> {}; respond done
         done"#,
         finished.display()
-    );
+    ));
     let (summary, events) = run(
         &handler,
-        "--concurrency 1 --handler-timeout 2s --retry 1ms,1,1ms,0 --generate 6,6,10 --records 6",
+        "--concurrency 1 --handler-timeout 2s --retry 1ms,1,1ms,0 --generate 6,1,10 --records 6",
     )
     .success();
     assert_eq!(summary["records"], 6);
@@ -211,8 +217,8 @@ fn late_response_is_not_misattributed() {
 #[test]
 fn idle_child_exit_costs_no_attempt() {
     for handler in [
-        "exec:read -r line; echo ok",
-        "exec:read -r line; echo ok; sleep 0.1",
+        &exec_child::handler("read -r line; respond done"),
+        &exec_child::handler("read -r line; respond done; sleep 0.1"),
     ] {
         let (summary, events) =
             run(handler, "--concurrency 2 --generate 20,20,10 --records 20").success();
@@ -265,9 +271,11 @@ fn missing_command_stops_the_run() {
 /// A handler command that worked before and is now missing may be in the middle of a redeployment, so it is retried.
 #[test]
 fn temporarily_missing_command_is_retried() {
-    let responds_first = r#"exec:while read -r line; do
-        case "$line" in *'"offset":0,'*) echo ok;; *'"attempt":1,'*) exit 127;; *) echo ok;; esac
-    done"#;
+    let responds_first = &exec_child::handler(
+        r#"while read -r line; do
+        case "$line" in *'"offset":0,'*) respond done;; *'"attempt":1,'*) exit 127;; *) respond done;; esac
+    done"#,
+    );
     let (summary, events) = run(
         responds_first,
         "--concurrency 1 --retry 1ms,1,1ms,0 --generate 4,1,10 --records 4",
@@ -355,31 +363,40 @@ fn oversized_response_fails_the_attempt() {
 }
 
 #[test]
-fn unparsable_response_fails_with_advice() {
-    let run = run(
-        &child_handler("echo fine; continue"),
-        "--retry 1ms,1,1ms,0 --generate 4,4,10 --records 4",
-    );
-    assert_each_failed_once(
-        run,
-        4,
-        "a response of 4 bytes: expected one of the words ok, done",
-    );
-    let run = self::run(
-        &child_handler("echo fine; continue"),
-        "--retry 1ms,1,1ms,0 --generate 4,4,10 --records 4",
-    );
-    assert_each_failed_once(run, 4, "The child must write its logs to stderr");
+fn invalid_first_response_stops_the_run() {
+    for line in ["ok", "{}", "'{\"outcome\":\"done\"}'", "\"$line\""] {
+        let (code, text) =
+            run_until_stopped(&format!("exec:while read -r line; do echo {line}; done"));
+        assert_eq!(code, Some(1), "{text}");
+        for advice in [r#"like {"offset":7,"outcome":"done"}"#, "logs to stderr"] {
+            assert!(text.contains(advice), "{line}: {text}");
+        }
+    }
+}
+
+#[test]
+fn invalid_later_response_fails_the_attempt() {
+    let first = r#"case $line in *'"offset":0,'*) ;; *) echo fine;; esac"#;
+    let options = "--retry 1ms,1,1ms,0 --generate 4,1,10 --records 4";
+    let (summary, events) = run(&child_handler(first), options).success();
+    assert_eq!([&summary["records"], &summary["failed"]], [4, 3]);
+    for reason in failure_reasons(&events) {
+        assert!(
+            reason.contains("a response of 4 bytes: expected an object"),
+            "{reason}"
+        );
+    }
 }
 
 /// A crashing child must be restarted with a backoff. The second handler checks that an unparsable line does not reset
-/// the backoff.
+/// the backoff, and completes the first record, so that the run continues.
 #[test]
 fn crash_looping_child_restarts_with_backoff() {
-    for handler in ["exec:exit 1", "exec:while read -r line; do echo fine; done"] {
+    let unparsable = r#"while read -r line; do case $line in *'"offset":0,'*) respond done;; *) echo fine;; esac; done"#;
+    for handler in ["exec:exit 1", &exec_child::handler(unparsable)] {
         let mut run = run(
             handler,
-            "--concurrency 1 --retry 1ms,1,1ms,5 --generate 1,1,10",
+            "--concurrency 1 --retry 1ms,1,1ms,5 --generate 2,1,10",
         );
         run.wait_until("five attempts", |events| {
             count::exactly(count_events(events, "failed"), 5)
@@ -401,10 +418,10 @@ fn crash_looping_child_restarts_with_backoff() {
 fn child_that_ignores_eof_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let started = folder.path().join("pids");
-    let handler = format!(
-        "exec:echo $$ >> {0}; while read -r line; do echo ok; done; sleep 90 & echo $! >> {0}; wait",
+    let handler = exec_child::handler(&format!(
+        "echo $$ >> {0}; while read -r line; do respond done; done; sleep 90 & echo $! >> {0}; wait",
         started.display()
-    );
+    ));
     let run = run(&handler, "--concurrency 2 --generate 20,5,10 --records 20");
     run.success();
     let pids = read_pids(&started);
@@ -457,7 +474,7 @@ fn children_exit_when_engine_is_killed() {
 
 #[test]
 fn locale_defaults_to_utf8() {
-    let handler = r#"exec:read -r line; echo "{\"error\":\"LANG=$LANG\"}""#;
+    let handler = &exec_child::handler(r#"read -r line; respond retry "\"error\":\"LANG=$LANG\"""#);
     let runs = [
         (None, "LANG=C.UTF-8"),
         (Some(("LANG", "")), "LANG=C.UTF-8"),

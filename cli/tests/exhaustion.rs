@@ -9,6 +9,7 @@ use crate::common::{
     Run, count_events, failure_reasons, keyway_with_ulimit, poll_until, temp_file,
 };
 use crate::count;
+use crate::exec_child::{self, COMPLETE_ALL};
 use crate::http::{OK, Server};
 
 /// More concurrent calls than the descriptors of `LIMIT` allow.
@@ -18,7 +19,9 @@ const LIMIT: &str = "-n 128";
 /// Returns a handler whose children complete nothing until `release` exists. Each appends to it when its stdin ends.
 fn held_children(release: &Path) -> String {
     let release = release.display();
-    format!("exec:until [ -e {release} ]; do sleep 0.2; done; cat; echo >> {release}")
+    exec_child::handler(&format!(
+        "until [ -e {release} ]; do sleep 0.2; done; {COMPLETE_ALL}; echo >> {release}"
+    ))
 }
 
 fn start(handler: &str, options: &str) -> Run {

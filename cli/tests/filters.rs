@@ -2,9 +2,10 @@
 
 use crate::common::topic::{Topic, finish};
 use crate::common::{run_stderr, temp_file};
+use crate::exec_child;
 use crate::http::{OK, Server};
 
-const CHILD: &str = r#"exec:while read -r line; do case $line in *'"value":null'*) exit 1;; *) printf '%s\n' "$line";; esac; done"#;
+const CHILD: &str = r#"while read -r line; do case $line in *'"value":null'*) exit 1;; *) respond done;; esac; done"#;
 
 /// Returns a server that, like [`CHILD`], fails on a null value.
 fn server() -> Server {
@@ -25,7 +26,7 @@ fn tombstones(count: u32, step: u32) -> Topic {
 #[test]
 fn tombstones_are_skipped_and_counted() {
     let (topic, server) = (tombstones(50, 10), server());
-    for handler in [CHILD, &server.address] {
+    for handler in [&exec_child::handler(CHILD), &server.address] {
         for (options, records, filtered) in [
             ("--until-idle 200ms", 50, 45),
             ("--records 50 --batch 4", 50, 45),
@@ -42,7 +43,7 @@ fn tombstones_are_skipped_and_counted() {
 #[test]
 fn rejected_tombstone_names_the_option() {
     let (topic, server) = (tombstones(3, 2), server());
-    for handler in [CHILD, &server.address] {
+    for handler in [&exec_child::handler(CHILD), &server.address] {
         for batch in ["", "--batch 4"] {
             let (_, log) = finish(
                 &mut topic.command(

@@ -7,6 +7,7 @@ use std::thread;
 
 use crate::common::{Event, Run, count_events, output};
 use crate::count;
+use crate::exec_child;
 
 /// Starts a server that rejects every record. Returns the `--handler` value for it.
 fn rejecting_server() -> String {
@@ -101,7 +102,9 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 // Without the circuit breaker, all records become dead letters within a second.
 #[test]
 fn outage_causes_no_dead_letters() {
-    let down = "exec:while read -r line; do echo '{\"ok\":false,\"error\":\"it is down\"}'; done";
+    let down = &exec_child::handler(
+        r#"while read -r line; do respond retry '"error":"it is down"'; done"#,
+    );
     let options = format!("--retry 2s,1,2s,2 {DLQ_OPTIONS}");
     let mut run = Run::with_args(&["--handler", down], &options);
     run.wait_until("a probe after the last attempts were due", |events| {
@@ -122,8 +125,10 @@ fn outage_causes_no_dead_letters() {
 // If the circuit breaker always probed with the oldest key, it would need hours to reach a good key.
 #[test]
 fn bad_keys_do_not_stop_good_ones() {
-    let first_hundred_fail = r#"exec:while read -r line; do case "$line" in
-        *'"offset":'[0-9][0-9][0-9]*) echo ok;; *) echo retry;; esac; done"#;
+    let first_hundred_fail = &exec_child::handler(
+        r#"while read -r line; do case "$line" in
+        *'"offset":'[0-9][0-9][0-9]*) respond done;; *) respond retry;; esac; done"#,
+    );
     let mut run = Run::with_args(
         &["--handler", first_hundred_fail],
         "--generate 1000,1000,10",

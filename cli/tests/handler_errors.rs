@@ -17,7 +17,10 @@ fn assert_printed_safely(outcome: &str, arguments: &str) {
         "boom \x1b]0;title\x07\u{9b}2J\nforged {}",
         "e".repeat(1 << 20)
     );
-    let response = temp_file(format!("{}\n", json!({"outcome": outcome, "error": error})));
+    let response = temp_file(format!(
+        "{}\n",
+        json!({"offset": 0, "outcome": outcome, "error": error})
+    ));
     let handler = format!(
         "exec:while read -r line; do cat {}; done",
         response.path().display()

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::common::server::ServerProcess;
 use crate::common::{keyway, output, run_stderr, temp_file, unresponsive_port};
+use crate::exec_child;
 
 const TOKEN: &str = "0123456789abcdef";
 const BEARER: &str = "Authorization: Bearer 0123456789abcdef";
@@ -192,10 +193,10 @@ fn pause_and_limits_apply_only_if_valid() {
 fn repeated_stop_abandons_nothing() {
     // The handler finishes two seconds after the gate file is removed, which is time enough to abandon it.
     let gate = temp_file("");
-    let handler = format!(
-        "exec:read -r line; while [ -e {} ]; do sleep 0.1; done; sleep 2; echo ok",
+    let handler = exec_child::handler(&format!(
+        "read -r line; while [ -e {} ]; do sleep 0.1; done; sleep 2; respond done",
         gate.path().display()
-    );
+    ));
     let mut run = command_with_token(keyway("run --generate 1,1,1 --handler").arg(handler));
     run.wait_for_status("/totals/calls", 1);
     for _ in 0..3 {

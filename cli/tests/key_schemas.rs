@@ -1,6 +1,7 @@
 //! The warning about keys with several schema ids.
 
 use crate::common::topic::{Topic, finish};
+use crate::exec_child;
 use crate::http::{OK, Server};
 
 #[test]
@@ -18,7 +19,10 @@ fn second_key_schema_warns_once() {
         }
         for options in ["", &decoding] {
             let (_, log) = finish(
-                &mut topic.command("exec:cat", &format!("--records 3 {options}")),
+                &mut topic.command(
+                    &exec_child::handler(exec_child::COMPLETE_ALL),
+                    &format!("--records 3 {options}"),
+                ),
                 0,
             );
             assert_eq!(log.matches("key-schema-changed").count(), warnings, "{log}");

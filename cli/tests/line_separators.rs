@@ -7,6 +7,7 @@ use keyway::testing::MockBroker;
 use serde_json::{Value, json};
 
 use crate::common::{keyway, temp_file};
+use crate::exec_child::{self, COMPLETE_ALL};
 
 const SEPARATORS: [char; 3] = ['\u{2028}', '\u{2029}', '\u{85}'];
 const TEXT: &str = "é\u{2028}\\\u{2029}\u{85}€";
@@ -27,7 +28,7 @@ fn assert_escaped(lines: &[u8], pointer: &str) {
 
 #[test]
 fn requests_events_and_log_are_escaped() {
-    let failure = json!({ "error": TEXT });
+    let failure = json!({"offset": 0, "outcome": "retry", "error": TEXT});
     for (options, response, pointer) in [
         ("", failure.clone(), "/key"),
         ("--content-type json", failure.clone(), "/value/text"),
@@ -41,10 +42,10 @@ fn requests_events_and_log_are_escaped() {
             .produce("t", 0, TEXT.as_bytes(), value.as_bytes())
             .unwrap();
         let [requests, events] = [(); 2].map(|()| temp_file(""));
-        let child = format!(
-            r"exec:head -n 1 > {}; printf '%s\n' '{response}'; cat",
+        let child = exec_child::handler(&format!(
+            r"head -n 1 > {}; printf '%s\n' '{response}'; {COMPLETE_ALL}",
             requests.path().display()
-        );
+        ));
         let output = keyway(&format!(
             "run -b {} -t t --records 1 --retry 1ms,1,1ms,0 --log json {options}",
             broker.bootstrap()

@@ -15,10 +15,13 @@ mod config;
 #[path = "../../tests/src/count.rs"]
 #[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
 mod count;
-mod echo;
 mod environment;
 mod exec;
+#[path = "../../tests/src/exec_child.rs"]
+#[allow(unreachable_pub, reason = "shared with other test programs")]
+mod exec_child;
 mod exhaustion;
+mod extra_lines;
 mod filters;
 mod group;
 mod guards;

@@ -7,8 +7,9 @@ use std::process::Stdio;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::common::{Event, Run, count_events, keyway, keyway_with_ulimit};
+use crate::common::{Event, Run, count_events, keyway, keyway_with_ulimit, temp_file};
 use crate::count;
+use crate::exec_child;
 
 fn record_file_path() -> (TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
@@ -100,8 +101,10 @@ fn record_is_written_before_handler_runs() {
 #[test]
 fn postponed_record_is_recorded_once() {
     let (_folder, path) = record_file_path();
-    let child = r#"exec:read -r line; echo '{"outcome":"postpone","after":"1ms"}'
-        while read -r line; do echo ok; done"#;
+    let child = &exec_child::handler(
+        r#"read -r line; respond postpone '"after":"1ms"'
+        while read -r line; do respond done; done"#,
+    );
     let run = Run::with_args(
         &["--record", path.to_str().unwrap(), "--handler", child],
         "--generate 10,10,30 --records 10",
@@ -194,6 +197,9 @@ fn run_until_full(option: &str, path: &Path, handler: &str) -> (usize, String) {
 
 #[test]
 fn unwritten_record_stays_incomplete() {
+    // The options are split at whitespace.
+    let script = temp_file(&exec_child::handler(exec_child::COMPLETE_ALL)["exec:".len()..]);
+    let child = format!("--handler exec:sh${{IFS}}{}", script.path().display());
     for handler in [
         "--handler noop",
         "--handler noop --batch 7",
@@ -201,8 +207,8 @@ fn unwritten_record_stays_incomplete() {
         "--handler spin:1us --batch 7",
         "--handler sleep:1ms",
         "--handler sleep:1ms --batch 7",
-        "--handler exec:cat",
-        "--handler exec:cat --batch 7",
+        &child,
+        &format!("{child} --batch 7"),
     ] {
         let (_folder, path) = record_file_path();
         let (completed, stderr) = run_until_full("--record", &path, handler);

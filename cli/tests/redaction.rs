@@ -156,11 +156,6 @@ fn echoed_records_are_not_quoted() {
     for (handler, reason) in [
         (echo_server("422 Unprocessable Entity"), "http: 422"),
         (echo_server("500 Internal Server Error"), "http: 500"),
-        ("exec:sed -u s/^/no/".to_owned(), "exec: a response of"),
-        (
-            r#"exec:sed -u s/offset/offsets/"#.to_owned(),
-            "expected one of",
-        ),
     ] {
         let broker = marked_broker();
         for actual in run(&broker, &handler, "") {
@@ -175,6 +170,24 @@ fn echoed_records_are_not_quoted() {
         reasons.iter().all(|it| it.contains(SECRET_MARKER)),
         "{reasons:?}"
     );
+}
+
+#[test]
+fn invalid_responses_are_not_quoted() {
+    for child in [
+        "exec:cat",
+        "exec:sed -u s/^/no/",
+        "exec:sed -u s/offset/offsets/",
+    ] {
+        let broker = marked_broker();
+        let mut command = keyway("run --group g --topic t --brokers");
+        let (text, code) = output_of(command.args([&broker.bootstrap(), "--handler", child]));
+        assert!(
+            code == Some(1) && text.contains("exec: a response of"),
+            "{text}"
+        );
+        assert_no_leak(&text);
+    }
 }
 
 /// Runs with `--quote-answers`. Returns the reasons of the failed attempts.

@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt;
 
 use crate::common::{Event, Run, assert_keys_in_order, count_events, keyway, temp_file};
 use crate::count;
+use crate::exec_child;
 
 /// The default concurrency.
 const WORKERS: usize = 16;
@@ -132,7 +133,7 @@ fn grace_period_bounds_shutdown() {
 #[test]
 fn second_signal_abandons_and_commits() {
     // Each child finishes one record and blocks on its second.
-    let handler = "exec:read -r line; echo ok; read -r line; read -r never";
+    let handler = &exec_child::handler("read -r line; respond done; read -r line; read -r never");
     let mut run = Run::with_args(
         &["--handler", handler],
         "--handler-timeout 1h --concurrency 5 --commit-interval 1h --generate 2000,100,10",
@@ -193,7 +194,7 @@ fn nohup_ignores_sighup() {
 fn ctrl_c_does_not_reach_children() {
     let mut command = keyway("");
     command.env("RUST_LOG", "error").process_group(0);
-    let handler = "exec:while read -r line; do sleep 0.5; echo ok; done";
+    let handler = &exec_child::handler("while read -r line; do sleep 0.5; respond done; done");
     let words = ["--handler", handler];
     let mut run = Run::from_command(&mut command, &words, "--generate 2000,100,10");
     run.wait_until("some records are done", |events| {

@@ -11,10 +11,11 @@ use crate::common::{
     temp_file,
 };
 use crate::count;
+use crate::exec_child;
 
 /// A child that logs 100 lines of 1,000 bytes for each record, and exits if it can't. 50 records overflow every buffer.
-const VERBOSE_CHILD: &str = r#"exec:lines=$(yes "$(printf %0999d 0)" | head -n 100)
-    while read -r record; do echo "$lines" >&2 || exit 1; echo ok; done"#;
+const VERBOSE_CHILD: &str = r#"lines=$(yes "$(printf %0999d 0)" | head -n 100)
+    while read -r line; do echo "$lines" >&2 || exit 1; respond done; done"#;
 const LOAD: &str = "--generate 50,50,10 --concurrency 1";
 
 /// Returns a stream whose reader is gone.
@@ -36,7 +37,7 @@ fn stalled() -> (UnixStream, OwnedFd) {
 fn start(stderr: impl Into<Stdio>, arguments: &str) -> Run {
     Run::from_command(
         keyway("").env_remove("RUST_LOG").stderr(stderr),
-        &["--handler", VERBOSE_CHILD],
+        &["--handler", &exec_child::handler(VERBOSE_CHILD)],
         &format!("{LOAD} {arguments}"),
     )
 }
@@ -64,7 +65,7 @@ fn full_stderr_fails_no_record() {
     let log = temp_file("");
     let output = keyway_with_ulimit("-f 0")
         .args(format!("run --brokers mock {LOAD} --retry 1 --until-idle 100ms").split(' '))
-        .args(["--handler", VERBOSE_CHILD])
+        .args(["--handler", &exec_child::handler(VERBOSE_CHILD)])
         .stderr(log.reopen().unwrap())
         .output()
         .unwrap();

@@ -12,6 +12,7 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span, span::SpanKind}
 use prost::Message;
 
 use crate::common::{keyway, temp_file, unresponsive_port};
+use crate::exec_child;
 use crate::http::{OK, Request, Server, certificate, tls_server};
 
 const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
@@ -99,10 +100,10 @@ fn trace_propagates_through_groups_and_handlers() {
         run_one_record(&broker, "in", &options).env(ENDPOINT_VARIABLE, &receiver.address),
         0,
     );
-    let child = format!(
-        "exec:while read -r l; do echo \"$l\" >{}; echo ok; done",
+    let child = exec_child::handler(&format!(
+        "while read -r line; do echo \"$line\" >{}; respond done; done",
         lines.path().display()
-    );
+    ));
     let mut second = run_one_record(&broker, "out", "--trace-parent --handler");
     run_for_log(
         second.arg(child).env(ENDPOINT_VARIABLE, &receiver.address),

@@ -8,15 +8,16 @@ use keyway_tests::cluster::Authority;
 use keyway_tests::command::Running;
 use keyway_tests::container::{Image, report_skipped};
 use keyway_tests::event_log::{EventLog, Kind};
+use keyway_tests::exec_child;
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World};
 use keyway_tests::{count, wait};
 use serde_json::Value;
 
 /// A handler that takes half a second per record, and delays the first record of one key by an hour.
-const HANDLER: &str = r#"exec:while read -r line; do
+const HANDLER: &str = r#"while read -r line; do
     case "$line" in
-        *'"key":"key-0"'*) echo '{"outcome":"retry","after":"1h"}';;
-        *) sleep 0.5; echo ok;;
+        *'"key":"key-0"'*) respond retry '"after":"1h"';;
+        *) sleep 0.5; respond done;;
     esac
 done"#;
 
@@ -39,7 +40,10 @@ fn deploy_hands_over_without_duplicates() {
         ];
         Running::start(&member.concat())
     };
-    let member = run(&first, &["--grace", "1h", "--handler", HANDLER]);
+    let member = run(
+        &first,
+        &["--grace", "1h", "--handler", &exec_child::handler(HANDLER)],
+    );
     wait::until(
         "some records are done and one is delayed",
         WAIT_TIMEOUT,

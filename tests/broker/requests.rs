@@ -1,9 +1,12 @@
 //! What the command's handlers get for records with headers, JSON or a schema id. The mock broker generates none of these.
 
+mod unhandled;
+
 use std::fs;
 
 use keyway_tests::cluster::{Cluster, Record};
 use keyway_tests::command::{JsonOutput, run_json};
+use keyway_tests::exec_child;
 use keyway_tests::http_service;
 use serde_json::{Value, json};
 
@@ -50,10 +53,10 @@ fn records_choose_their_content_type_and_headers_are_filtered() {
     ];
     let seen = tempfile::NamedTempFile::new().expect("a temporary file");
     // `tee` would respond before it has written the file.
-    let child = format!(
-        r#"exec:while read -r line; do printf '%s\n' "$line" >> {}; echo ok; done"#,
+    let child = exec_child::handler(&format!(
+        r#"while read -r line; do printf '%s\n' "$line" >> {}; respond done; done"#,
         seen.path().display()
-    );
+    ));
     run(
         records,
         &[

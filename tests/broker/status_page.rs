@@ -4,6 +4,7 @@ use std::fs;
 
 use keyway::testing::MockBroker;
 use keyway_tests::browser::{Browser, ENTER, TAB};
+use keyway_tests::exec_child;
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
@@ -29,13 +30,17 @@ impl Fixture {
         let folder = files.path().display();
         fs::write(
             files.path().join("error"),
-            format!("{}\n", json!({"error": error})),
+            format!(r#""error":{}"#, json!(error)),
         )
         .expect("written");
         fs::write(files.path().join("TOKENFILE"), TOKEN).expect("written");
-        let handler = format!(
-            "--handler=exec:while read -r line; do case $line in *poison*) cat '{folder}/error' 2>&- || echo ok;; *) echo ok;; esac; done"
+        let script = format!(
+            r#"while read -r line; do
+                case $line in *poison*) error=$(cat '{folder}/error' 2>&-);; *) error=;; esac
+                if [ -n "$error" ]; then respond retry "$error"; else respond done; fi
+            done"#
         );
+        let handler = format!("--handler={}", exec_child::handler(&script));
         let (brokers, admin) = (
             broker.bootstrap(),
             format!("--http-admin={folder}/TOKENFILE"),

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyway::testing::MockBroker;
 use keyway_tests::browser::Browser;
 use keyway_tests::cluster;
+use keyway_tests::exec_child;
 use keyway_tests::http_process::HttpProcess;
 use rdkafka::producer::{BaseProducer, BaseRecord};
 use serde_json::json;
@@ -17,8 +18,8 @@ const PARTITIONS: i32 = 4;
 const CUSTOMERS: i32 = 1_000;
 /// Long enough for the page to draw graphs and to rate the failure as severe.
 const TRAFFIC_DURATION: Duration = Duration::from_secs(80);
-const HANDLER: &str = r#"exec:while read -r line; do case $line in
-    *poison*) echo '{"error":"the bank answered 500"}';; *) echo ok;; esac; done"#;
+const HANDLER: &str = r#"while read -r line; do case $line in
+    *poison*) respond retry '"error":"the bank answered 500"';; *) respond done;; esac; done"#;
 
 fn main() -> anyhow::Result<()> {
     let broker = MockBroker::start(1)?;
@@ -27,7 +28,8 @@ fn main() -> anyhow::Result<()> {
         "run --brokers {} --group billing --topic orders --retry 10 --dead-letter orders.dead --log-keys -X client.id=billing-1",
         broker.bootstrap()
     );
-    let options: Vec<_> = options.split(' ').chain(["--handler", HANDLER]).collect();
+    let handler = exec_child::handler(HANDLER);
+    let options: Vec<_> = options.split(' ').chain(["--handler", &handler]).collect();
     let served = HttpProcess::command(&options);
 
     let url = served.url();

@@ -8,6 +8,7 @@ use keyway::{Assigned, Keyway, Record, Rider};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::read;
 use keyway_tests::cluster::Cluster;
+use keyway_tests::exec_child;
 use keyway_tests::{count, wait};
 
 use keyway_tests::command::Running;
@@ -17,8 +18,8 @@ const KEYS: usize = 200;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Fails the last key. Its records are holes, except the very last one, which lies beyond the hole map.
-const HANDLER: &str = r#"exec:while read -r line; do case $line in
-    *'"key-199"'*) echo retry;; *) echo ok;; esac; done"#;
+const HANDLER: &str = r#"while read -r line; do case $line in
+    *'"key-199"'*) respond retry;; *) respond done;; esac; done"#;
 
 #[test]
 fn holes_and_rider_survive_a_kill() {
@@ -36,7 +37,7 @@ fn holes_and_rider_survive_a_kill() {
         "--topic",
         &topic,
         "--handler",
-        HANDLER,
+        &exec_child::handler(HANDLER),
         "--concurrency",
         "4",
         "--commit-interval",

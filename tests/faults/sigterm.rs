@@ -6,6 +6,7 @@ use keyway_tests::checker::{Evidence, verify};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind, record_kill};
+use keyway_tests::exec_child;
 use keyway_tests::world::CLEAN;
 use keyway_tests::{count, wait};
 
@@ -16,9 +17,9 @@ const CONCURRENCY: usize = 20;
 
 /// A handler that takes 3 s for each record of the first two rounds, and blocks on later records until its stdin
 /// closes. However late the kill comes, every finished record is then already committed.
-const HANDLER: &str = r#"exec:while read -r line; do
+const HANDLER: &str = r#"while read -r line; do
     case $line in
-        *'"offset":'[0-9],* | *'"offset":'[1-3][0-9],*) sleep 3; echo ok;;
+        *'"offset":'[0-9],* | *'"offset":'[1-3][0-9],*) sleep 3; respond done;;
         *) read -r never;;
     esac
 done"#;
@@ -69,7 +70,7 @@ fn kill_during_drain_repeats_only_in_flight() {
     };
     let count = |kind| EventLog::read(&events).count(kind);
 
-    let mut slow = start(HANDLER);
+    let mut slow = start(&exec_child::handler(HANDLER));
     wait::until("handlers", WAIT_TIMEOUT, || {
         count::at_least(count(Kind::Start), CONCURRENCY).then_some(())
     });

@@ -11,6 +11,7 @@ use keyway::{Failure, Keyway, Output, Record, StartAt};
 use keyway_registry::Registry;
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::{Running, run_json};
+use keyway_tests::exec_child;
 use keyway_tests::schema_registry::SchemaRegistry;
 use keyway_tests::world::WAIT_TIMEOUT;
 use keyway_tests::{http_service, peers, wait};
@@ -243,10 +244,10 @@ impl Fixture {
         );
         let (brokers, group) = (self.cluster.bootstrap(), self.cluster.unique("group"));
         let seen = tempfile::NamedTempFile::new().expect("a temporary file");
-        let child = format!(
-            r#"exec:while read -r line; do echo "$line" > {}; echo dead-letter; done"#,
+        let child = exec_child::handler(&format!(
+            r#"while read -r line; do echo "$line" > {}; respond dead-letter; done"#,
             seen.path().display()
-        );
+        ));
         let property = format!("-Xschema.registry.url={}", self.registry.url);
         let run = run_json(&[
             "run",
@@ -353,10 +354,10 @@ fn lone_surrogate_reaches_child_and_show() {
         [(None, Some("k"), format!("\0\0\0\0\x01{VALUE}\n"))],
     );
     let seen = tempfile::NamedTempFile::new().expect("a temporary file");
-    let child = format!(
-        r#"exec:while read -r line; do printf %s "$line" > {}; echo dead-letter; done"#,
+    let child = exec_child::handler(&format!(
+        r#"while read -r line; do printf %s "$line" > {}; respond dead-letter; done"#,
         seen.path().display()
-    );
+    ));
     let common = format!("-b {} --schema-registry {registry}", cluster.bootstrap());
     let run =
         format!("run {common} -G {group} -t {input} --dead-letter {dead} --records 1 --handler");

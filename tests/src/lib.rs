@@ -15,6 +15,7 @@ pub mod count;
 pub mod cpu_time;
 pub mod crash_point;
 pub mod event_log;
+pub mod exec_child;
 #[path = "../../cli/tests/common/hangup.rs"]
 mod hangup;
 mod hex;

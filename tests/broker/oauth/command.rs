@@ -12,6 +12,7 @@ use keyway::OauthToken;
 use keyway::group::{Group, OpenTransactions};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::{Running, run_json};
+use keyway_tests::exec_child;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
 use keyway_tests::{count, http_service, wait};
 use serde_json::json;
@@ -340,7 +341,7 @@ fn providers_properties_file_works_as_downloaded() {
         "-t",
         "orders",
         "--handler",
-        "exec:cat",
+        &exec_child::handler(exec_child::COMPLETE_ALL),
         "--until-idle",
         "1s",
     ]);

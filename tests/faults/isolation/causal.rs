@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use keyway::causality::{CausalClock, Causes, Channel, HEADER, Position, TopicId};
 use keyway_tests::cluster::{Cluster, Produced, Record};
 use keyway_tests::event_log::{EventLog, Kind};
+use keyway_tests::exec_child;
 use keyway_tests::world::Protocol;
 
 use super::case::{Case, Cases, Listed};
@@ -144,12 +145,13 @@ fn long_wait_after_rebalance_stops_no_member() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let outage = directory.path().join("outage");
         fs::write(&outage, "").expect("a file");
-        let handler = format!(
-            r#"--handler=exec:while read -r line; do case $line in
-                *'"stuck"'*) if [ -e '{}' ]; then echo retry; else echo ok; fi;;
-                *) echo ok;; esac; done"#,
+        let script = format!(
+            r#"while read -r line; do case $line in
+                *'"stuck"'*) if [ -e '{}' ]; then respond retry; else respond done; fi;;
+                *) respond done;; esac; done"#,
             outage.display()
         );
+        let handler = format!("--handler={}", exec_child::handler(&script));
         let mut dialogue = Dialogue::new(case);
         let mut group = Group::start(
             case,

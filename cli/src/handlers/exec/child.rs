@@ -15,7 +15,7 @@ use rustix::process::{
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use super::audit::Audits;
+use super::audit::Audit;
 use super::balancer::Health;
 use crate::handlers::exhaustion::Exhaustion;
 use crate::output::stderr::PIPE_BYTES;
@@ -30,9 +30,7 @@ pub(super) struct ChildProcess {
     stdin: Option<ChildStdin>,
     stdout: BufReader<ChildStdout>,
     pub(super) group: Arc<ProcessGroup>,
-    /// True once one of the child's responses has included an offset.
-    pub(super) sends_offsets: bool,
-    pub(super) audit: Audits,
+    pub(super) audit: Audit,
     pub(super) health: Health,
     /// The number of bytes that the child has written outside of its responses.
     extra_bytes: u64,
@@ -123,8 +121,7 @@ impl ChildProcess {
             stdin: Some(stdin),
             stdout: BufReader::new(stdout),
             group: Arc::new(ProcessGroup { child }),
-            sends_offsets: false,
-            audit: Audits::default(),
+            audit: Audit::default(),
             health: Health::new(Instant::now()),
             extra_bytes: 0,
             partial_line: Vec::new(),

@@ -1,4 +1,7 @@
 //! A child's response in the line protocol of `--handler exec:CMD`.
+//!
+//! A response needs `offset` and `outcome`. No request has an `outcome`, so a child that prints its input, or any other
+//! log line, completes nothing.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +13,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use super::audit::OutcomeClass;
 use crate::handlers::json::Bytes;
 use crate::parse;
 
@@ -27,23 +29,22 @@ enum OutcomeName {
 }
 
 /// Unknown fields are rejected: a misspelt one could turn a failure into a success.
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Response {
     // The next four fields identify the record that the response refers to.
     topic: Option<String>,
     partition: Option<i32>,
-    offset: Option<i64>,
+    offset: i64,
     attempt: Option<u32>,
 
     // The outcome for the record.
-    outcome: Option<OutcomeName>,
-    ok: Option<bool>,
+    outcome: OutcomeName,
     error: Option<String>,
     after: Option<String>,
     outputs: Option<Vec<OutputJson>>,
 
-    // Request fields that a child may echo in its response.
+    // The other fields of the request, for a child that responds by adding `outcome` to it.
     #[serde(default, rename = "timestamp")]
     _timestamp: IgnoredAny,
     #[serde(default, rename = "key")]
@@ -76,10 +77,7 @@ struct OutputJson {
     timestamp: Option<i64>,
 }
 
-const EXPECTED: &str = r#"expected one of the words ok, done, skip, retry, overloaded and dead-letter, or a line like {"offset":7,"outcome":"done"}, with "done", "retry", "overloaded", "postpone", "skip", "dead-letter" or "stop""#;
-
-/// The hint for a line that is not a valid response. Most of these are log lines.
-const LOG_HINT: &str = "The child must write its logs to stderr";
+const EXPECTED: &str = r#"expected an object with the record's offset and an outcome, like {"offset":7,"outcome":"done"}. The outcomes are "done", "retry", "overloaded", "postpone", "skip", "dead-letter" and "stop". The child must write its logs to stderr"#;
 
 const DEFAULT_ERROR_TEXT: &str = "the child gave no error";
 
@@ -103,7 +101,7 @@ pub(super) fn quote_start(response: &[u8]) -> String {
 pub(super) struct RequestId {
     topic: String,
     partition: i32,
-    offset: i64,
+    pub(super) offset: i64,
     attempt: u32,
 }
 
@@ -142,27 +140,48 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// A well-formed response, before it is known which record it belongs to.
-pub(super) struct ParsedResponse {
-    response: Response,
-    pub(super) class: OutcomeClass,
+/// A response's outcome, reduced to what matters for comparing two responses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    Done,
+    Outputs,
+    Skip,
+    Retry,
+    DeadLetter,
+    Stop,
 }
 
-impl ParsedResponse {
-    pub(super) fn of(line: &[u8]) -> Option<Self> {
-        let response = Response::read(line).ok()?;
-        let class = response.class().ok()?;
-        Some(Self { response, class })
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Done => "done",
+            Self::Outputs => "done with outputs",
+            Self::Skip => "skip",
+            Self::Retry => "retry",
+            Self::DeadLetter => "dead-letter",
+            Self::Stop => "stop",
+        })
     }
+}
 
-    pub(super) fn has_offset(&self) -> bool {
-        self.response.offset.is_some()
+impl From<&Outcome> for Effect {
+    fn from(outcome: &Outcome) -> Self {
+        match outcome {
+            Outcome::Done => Self::Done,
+            Outcome::Send(_) => Self::Outputs,
+            Outcome::Skip => Self::Skip,
+            Outcome::DeadLetter(_) => Self::DeadLetter,
+            Outcome::Stop(_) => Self::Stop,
+            _ => Self::Retry,
+        }
     }
+}
 
-    /// Returns true unless the response identifies a different record.
-    pub(super) fn refers_to(&self, record: &RequestId) -> bool {
-        self.response.refers_to(record).is_ok()
-    }
+/// Returns the effect of a line, if it is a response for this record.
+pub(super) fn effect_on(record: &RequestId, line: &[u8]) -> Option<Effect> {
+    // The outputs are never sent, so any topic will do.
+    let outcome = outcome(line, record, Some(&Arc::from(record.topic.as_str())));
+    outcome.ok().as_ref().map(Effect::from)
 }
 
 /// Splits the line for a batch into one response for each record. Returns `None` unless it is a JSON array.
@@ -171,56 +190,47 @@ pub(super) fn split_batch(line: &[u8]) -> Option<Vec<&[u8]>> {
     Some(
         items
             .into_iter()
-            .map(|item| item.get().trim_matches('"').as_bytes())
+            .map(|item| item.get().as_bytes())
             .collect(),
     )
 }
 
 /// Converts a child's line into the outcome for the request `request_id`. Outputs without a topic go to `topic`.
-///
-/// `sends_offsets` is set once a response of this child has included an offset. Every later response must include one too.
 pub(super) fn outcome(
     line: &[u8],
     request_id: &RequestId,
-    sends_offsets: &mut bool,
     topic: Option<&Arc<str>>,
 ) -> Result<Outcome, String> {
     let response = Response::read(line)?;
     response.refers_to(request_id)?;
-    *sends_offsets |= response.offset.is_some();
-    if *sends_offsets && response.offset.is_none() {
-        return Err("it has no offset, although the child's earlier responses had one".to_owned());
-    }
-    let outcome_name = response.outcome_name()?;
+    response.check_fields()?;
     let after = response.after.as_deref().map(parse::duration).transpose();
     let after = after.map_err(|error| format!("after: {error}"))?;
     let has_reason = response.error.is_some();
     let reason = response
         .error
         .unwrap_or_else(|| DEFAULT_ERROR_TEXT.to_owned());
-    Ok(match outcome_name {
-        None => Outcome::Failed(reason.into()),
-        Some(OutcomeName::Done) => match response.outputs {
+    Ok(match response.outcome {
+        OutcomeName::Done => match response.outputs {
             None => Outcome::Done,
             Some(outputs) => {
                 let outputs = outputs.into_iter().map(|json| output(json, topic));
                 Outcome::Send(outputs.collect::<Result<_, _>>()?)
             }
         },
-        Some(OutcomeName::Retry) => match after {
+        OutcomeName::Retry => match after {
             Some(delay) if has_reason => Outcome::retry_after(delay, reason),
+            None if has_reason => Outcome::Failed(reason.into()),
             after => Outcome::Retry { after },
         },
-        Some(OutcomeName::Overloaded) if has_reason => Outcome::Overloaded(after, reason.into()),
-        Some(OutcomeName::Overloaded) => {
-            Outcome::Overloaded(after, "the child is overloaded".into())
-        }
-        Some(OutcomeName::Postpone) => {
+        OutcomeName::Overloaded if has_reason => Outcome::Overloaded(after, reason.into()),
+        OutcomeName::Overloaded => Outcome::Overloaded(after, "the child is overloaded".into()),
+        OutcomeName::Postpone => {
             Outcome::Postpone(after.ok_or(r#""postpone" needs "after", like "30s""#)?)
         }
-        Some(OutcomeName::DeadLetter) => Outcome::DeadLetter(reason.into()),
-        Some(OutcomeName::Skip) => Outcome::Skip,
-        Some(OutcomeName::Stop) => Outcome::Stop(reason.into()),
+        OutcomeName::DeadLetter => Outcome::DeadLetter(reason.into()),
+        OutcomeName::Skip => Outcome::Skip,
+        OutcomeName::Stop => Outcome::Stop(reason.into()),
     })
 }
 
@@ -254,27 +264,16 @@ fn output(json: OutputJson, topic: Option<&Arc<str>>) -> Result<Output, String> 
 
 impl Response {
     fn read(line: &[u8]) -> Result<Self, String> {
-        let outcome = match line.trim_ascii() {
-            b"ok" | b"done" => OutcomeName::Done,
-            b"skip" => OutcomeName::Skip,
-            b"retry" => OutcomeName::Retry,
-            b"overloaded" => OutcomeName::Overloaded,
-            b"dead-letter" => OutcomeName::DeadLetter,
+        match line.trim_ascii() {
             // Serde would read a struct from an array too.
-            json @ [b'{', ..] => {
-                return decode::json()
-                    .decode(json)
-                    .map_err(|reason| format!("{reason}; {EXPECTED}"));
-            }
-            _ => return Err(format!("{EXPECTED}. {LOG_HINT}")),
-        };
-        Ok(Self {
-            outcome: Some(outcome),
-            ..Self::default()
-        })
+            json @ [b'{', ..] => decode::json()
+                .decode(json)
+                .map_err(|reason| format!("{reason}; {EXPECTED}")),
+            _ => Err(EXPECTED.to_owned()),
+        }
     }
 
-    /// Checks that the response refers to this record, if it identifies one.
+    /// Checks that the response refers to this record.
     fn refers_to(&self, request_id: &RequestId) -> Result<(), String> {
         let about = RequestId {
             // The response's `topic` could contain record data, so the error does not quote it.
@@ -284,7 +283,7 @@ impl Response {
                 "another topic".to_owned()
             },
             partition: self.partition.unwrap_or(request_id.partition),
-            offset: self.offset.unwrap_or(request_id.offset),
+            offset: self.offset,
             attempt: self.attempt.unwrap_or(request_id.attempt),
         };
         if about == *request_id {
@@ -295,48 +294,19 @@ impl Response {
         ))
     }
 
-    fn class(&self) -> Result<OutcomeClass, String> {
-        Ok(match self.outcome_name()? {
-            Some(OutcomeName::Done) if self.outputs.is_some() => OutcomeClass::Outputs,
-            Some(OutcomeName::Done) => OutcomeClass::Done,
-            Some(OutcomeName::Skip) => OutcomeClass::Skip,
-            Some(OutcomeName::Retry | OutcomeName::Overloaded | OutcomeName::Postpone) | None => {
-                OutcomeClass::Retry
-            }
-            Some(OutcomeName::DeadLetter) => OutcomeClass::DeadLetter,
-            Some(OutcomeName::Stop) => OutcomeClass::Stop,
-        })
-    }
-
-    /// Returns the outcome for the record, or `None` for a failed attempt. Contradictory fields are rejected.
-    fn outcome_name(&self) -> Result<Option<OutcomeName>, String> {
-        let outcome_name = match (self.outcome, self.ok, &self.error) {
-            (Some(_), Some(_), _) => return Err(r#"either "outcome" or "ok", not both"#.to_owned()),
-            (None, Some(true), Some(_)) => {
-                return Err(r#""error" contradicts "ok":true"#.to_owned());
-            }
-            (None, Some(false), _) | (None, None, Some(_)) => None,
-            (None, _, None) => Some(OutcomeName::Done),
-            (Some(OutcomeName::Done | OutcomeName::Skip), None, Some(_)) => {
-                return Err(r#""error" goes with "retry", "dead-letter" and "stop""#.to_owned());
-            }
-            // Treat this as a failed attempt: the error is logged, and the retry policy sets the delay.
-            (Some(OutcomeName::Retry), None, Some(_)) if self.after.is_none() => None,
-            (Some(outcome_name), None, _) => Some(outcome_name),
-        };
-        let runs_again = matches!(
-            outcome_name,
-            Some(OutcomeName::Retry | OutcomeName::Overloaded | OutcomeName::Postpone)
-        );
-        if self.after.is_some() && !runs_again {
-            return Err(
-                r#""after" goes with the outcome "retry", "overloaded" or "postpone""#.to_owned(),
-            );
+    /// Rejects fields that contradict the outcome.
+    fn check_fields(&self) -> Result<(), &'static str> {
+        use OutcomeName::{Done, Overloaded, Postpone, Retry, Skip};
+        if self.error.is_some() && matches!(self.outcome, Done | Skip) {
+            return Err(r#""error" goes with "retry", "dead-letter" and "stop""#);
         }
-        if self.outputs.is_some() && outcome_name != Some(OutcomeName::Done) {
-            return Err(r#""outputs" go with the outcome "done""#.to_owned());
+        if self.after.is_some() && !matches!(self.outcome, Retry | Overloaded | Postpone) {
+            return Err(r#""after" goes with the outcome "retry", "overloaded" or "postpone""#);
         }
-        Ok(outcome_name)
+        if self.outputs.is_some() && self.outcome != Done {
+            return Err(r#""outputs" go with the outcome "done""#);
+        }
+        Ok(())
     }
 }
 

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A child may write extra lines, and a late line looks like the response for the next record. So a child that has
-//! written unsolicited output gets no more records, and a response that identifies a record must identify the right
-//! one. Extra lines are still read, since they may contradict a response that has taken effect: see `audit`.
+//! written unsolicited output gets no more records, and a response must have the offset of its record.
+//! Extra lines are still read, since they may contradict a response that has taken effect: see `audit`.
 //!
 //! If a call is cancelled, its slot is dropped and the child is killed.
 
@@ -37,10 +37,9 @@ use super::request::Requests;
 use super::{Concurrency, External, OnSuccess, Settings, json, tombstones};
 use crate::output::error::FatalError;
 use crate::output::stderr::Relay;
-use audit::OutcomeClass;
 use balancer::{Balancer, Throttle};
 use child::{ChildError, ChildProcess, NoResponse, ProcessGroup};
-use line::RequestId;
+use line::{Effect, RequestId};
 use slot::WorkerSlot;
 
 /// How long children have to exit after their stdin is closed, before they are killed.
@@ -195,8 +194,8 @@ impl ChildPool {
         }
     }
 
-    /// Stops the engine once a child has contradicted its own response. Otherwise a child that echoes its input would
-    /// wrongly complete more records.
+    /// Stops the engine once a child has contradicted its own response. Otherwise its replacement would wrongly
+    /// complete more records.
     fn check_contradiction(&self) -> Result<(), CallFailure> {
         match self.contradiction.get() {
             Some(_) => Err(CallFailure::Stop(
@@ -292,13 +291,13 @@ impl ChildPool {
         response: &[u8],
         records: &[&Record],
         child: &mut ChildProcess,
-    ) -> Result<Vec<Outcome>, String> {
+    ) -> Result<Vec<Outcome>, CallFailure> {
         let ids = Vec::from_iter(records.iter().copied().map(RequestId::from));
-        match self.parse(response, &ids, &mut child.sends_offsets) {
+        match self.parse(response, &ids) {
             Ok(outcomes) => {
                 child
                     .audit
-                    .accept(ids.into_iter().zip(outcomes.iter().map(OutcomeClass::from)));
+                    .accept(ids.into_iter().zip(outcomes.iter().map(Effect::from)));
                 let forward = |(outcome, record)| match outcome {
                     Outcome::Done => self.on_success.of(record),
                     outcome => outcome,
@@ -310,33 +309,32 @@ impl ChildPool {
                     .collect())
             }
             Err(reason) => {
-                child.audit.reject(ids);
+                child.audit.reject(&ids);
                 self.report_contradiction(child.audit.check(response));
-                Err(if self.quote_responses {
+                let error = if self.quote_responses {
                     format!("{}: {reason}", line::quote_start(response))
                 } else {
                     format!("a response of {} bytes: {reason}", response.len())
+                };
+                // A command that has never worked would fail every record.
+                Err(if self.has_responded_once() {
+                    error.into()
+                } else {
+                    CallFailure::Stop(error)
                 })
             }
         }
     }
 
-    fn parse(
-        &self,
-        response: &[u8],
-        ids: &[RequestId],
-        sends_offsets: &mut bool,
-    ) -> Result<Vec<Outcome>, String> {
+    fn parse(&self, response: &[u8], ids: &[RequestId]) -> Result<Vec<Outcome>, String> {
         let responses = if self.is_batch {
             line::split_batch(response).filter(|responses| responses.len() == ids.len()).ok_or_else(|| {
-                                format!(r#"expected a JSON array with one response for each of the {} records, like ["ok","retry"]"#, ids.len())
+                                format!(r#"expected a JSON array with one response for each of the {} records, like [{{"offset":6,"outcome":"done"}},{{"offset":7,"outcome":"retry"}}]"#, ids.len())
                             })?
         } else {
             vec![response]
         };
-        let parse = |(response, id)| {
-            line::outcome(response, id, sends_offsets, self.on_success.output.as_ref())
-        };
+        let parse = |(response, id)| line::outcome(response, id, self.on_success.output.as_ref());
         responses.into_iter().zip(ids).map(parse).collect()
     }
 

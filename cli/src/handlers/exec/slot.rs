@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use keyway::{Outcome, Reason, Record};
+use keyway::{Outcome, Record};
 
 use super::child::{ChildProcess, NoResponse};
 use super::{CallFailure, ChildPool};
@@ -51,7 +51,7 @@ impl WorkerSlot {
                     if let Some(child) = self.child.take_if(|_| outcome.is_err()) {
                         children.retire_child(child).await;
                     }
-                    outcome.map_err(Reason::from)
+                    outcome
                 }
                 // The child had exited before it read the request. Only a reused child can have done that.
                 Ok(Err(NoResponse { unread: true, .. })) if !is_new => {
@@ -63,7 +63,7 @@ impl WorkerSlot {
                     let failure = children.classify(failure, &child.group).await;
                     return Err(self.discard_child(failure));
                 }
-                Err(_) => Err(children.timeout_error(child)),
+                Err(_) => Err(CallFailure::Failed(children.timeout_error(child))),
             };
             return match result {
                 Ok(outcome) => {
@@ -73,7 +73,7 @@ impl WorkerSlot {
                     Ok(outcome)
                 }
                 // After an invalid line the child may write another one, which could not be trusted, so it is replaced.
-                Err(reason) => Err(self.discard_child(CallFailure::Failed(reason))),
+                Err(failure) => Err(self.discard_child(failure)),
             };
         }
     }

@@ -5,110 +5,90 @@ use std::time::Duration;
 use super::*;
 
 fn parse(line: &str) -> Result<Outcome, String> {
-    outcome(
-        line.as_bytes(),
-        &RequestId::at(7),
-        &mut false,
-        Some(&"out".into()),
-    )
+    outcome(line.as_bytes(), &RequestId::at(7), Some(&"out".into()))
+}
+
+/// Parses a response that has the right offset, and these fields.
+fn parse_fields(fields: &str) -> Result<Outcome, String> {
+    parse(&format!(r#"{{"offset":7,{fields}}}"#))
 }
 
 #[test]
-fn parses_every_form_of_each_outcome() {
-    for (line, expected) in [
-        ("ok", Outcome::Done),
-        ("done", Outcome::Done),
-        (" skip\r", Outcome::Skip),
-        ("retry", Outcome::Retry { after: None }),
+fn parses_each_outcome() {
+    let seconds = Duration::from_secs;
+    for (fields, expected) in [
+        (r#""outcome":"done""#, Outcome::Done),
+        (r#""outcome":"done","error":null"#, Outcome::Done),
+        (r#""outcome":"skip""#, Outcome::Skip),
         (
-            "dead-letter",
-            Outcome::DeadLetter(DEFAULT_ERROR_TEXT.into()),
-        ),
-        ("{}", Outcome::Done),
-        (
-            "overloaded",
+            r#""outcome":"overloaded""#,
             Outcome::Overloaded(None, "the child is overloaded".into()),
         ),
         (
-            r#"{"outcome":"overloaded","after":"2s","error":"quota"}"#,
-            Outcome::Overloaded(Some(Duration::from_secs(2)), "quota".into()),
+            r#""outcome":"overloaded","after":"2s","error":"quota""#,
+            Outcome::Overloaded(Some(seconds(2)), "quota".into()),
         ),
         (
-            r#"{"outcome":"postpone","after":"1m"}"#,
-            Outcome::Postpone(Duration::from_secs(60)),
+            r#""outcome":"postpone","after":"1m""#,
+            Outcome::Postpone(seconds(60)),
         ),
-        (r#"{"ok":true}"#, Outcome::Done),
-        (r#"{"outcome":"done","error":null}"#, Outcome::Done),
-        (r#"{"outcome":"skip"}"#, Outcome::Skip),
-        (r#"{"outcome":"retry"}"#, Outcome::Retry { after: None }),
+        (r#""outcome":"retry""#, Outcome::Retry { after: None }),
         (
-            r#"{"outcome":"retry","after":"5s"}"#,
+            r#""outcome":"retry","after":"5s""#,
             Outcome::Retry {
-                after: Some(Duration::from_secs(5)),
+                after: Some(seconds(5)),
             },
         ),
         (
-            r#"{"outcome":"retry","error":"busy"}"#,
+            r#""outcome":"retry","error":"busy""#,
             Outcome::Failed("busy".into()),
         ),
         (
-            r#"{"outcome":"retry","after":"5s","error":"busy"}"#,
-            Outcome::retry_after(Duration::from_secs(5), "busy"),
-        ),
-        (r#"{"error":"busy"}"#, Outcome::Failed("busy".into())),
-        (
-            r#"{"ok":false,"error":"busy"}"#,
-            Outcome::Failed("busy".into()),
+            r#""outcome":"retry","after":"5s","error":"busy""#,
+            Outcome::retry_after(seconds(5), "busy"),
         ),
         (
-            r#"{"ok":false}"#,
-            Outcome::Failed(DEFAULT_ERROR_TEXT.into()),
+            r#""outcome":"dead-letter""#,
+            Outcome::DeadLetter(DEFAULT_ERROR_TEXT.into()),
         ),
         (
-            r#"{"outcome":"dead-letter","error":"no order"}"#,
+            r#""outcome":"dead-letter","error":"no order""#,
             Outcome::DeadLetter("no order".into()),
         ),
         (
-            r#"{"outcome":"stop","error":"no key"}"#,
+            r#""outcome":"stop","error":"no key""#,
             Outcome::Stop("no key".into()),
         ),
     ] {
-        assert_eq!(parse(line), Ok(expected), "{line}");
+        assert_eq!(parse_fields(fields), Ok(expected), "{fields}");
     }
 }
 
 #[test]
+fn request_needs_an_outcome() {
+    let request = r#""topic":"t","partition":3,"timestamp":1,"attempt":2,"key":{"hex":"ff"},"value":null,"headers":[["a",null]]"#;
+    assert!(parse_fields(request).unwrap_err().contains(EXPECTED));
+    let completed = format!(r#"{request},"outcome":"done""#);
+    assert_eq!(parse_fields(&completed), Ok(Outcome::Done));
+}
+
+#[test]
 fn response_must_match_the_request() {
-    let echo = r#"{"topic":"t","partition":3,"offset":7,"timestamp":1,"attempt":2,"key":{"hex":"ff"},"value":null,
-        "headers":[["a",null]]}"#;
-    assert_eq!(parse(echo), Ok(Outcome::Done));
     for line in [
-        r#"{"offset":6}"#,
-        r#"{"offset":7,"topic":"u"}"#,
-        r#"{"offset":7,"partition":2}"#,
-        r#"{"offset":7,"attempt":1}"#,
-        r#"{"offset":6,"ok":false}"#,
+        r#"{"outcome":"done","offset":6}"#,
+        r#"{"outcome":"done","offset":7,"topic":"u"}"#,
+        r#"{"outcome":"done","offset":7,"partition":2}"#,
+        r#"{"outcome":"done","offset":7,"attempt":1}"#,
+        r#"{"outcome":"retry","offset":6}"#,
     ] {
         let error = parse(line).unwrap_err();
         assert!(error.contains("t/3/7, attempt 2"), "{line}: {error}");
     }
 }
 
-/// Once a child has sent an offset, a bare "ok" may be a stray log line, so it must not complete the record.
-#[test]
-fn offset_is_required_once_used() {
-    let mut sends_offsets = false;
-    let mut parse = |line: &[u8]| outcome(line, &RequestId::at(7), &mut sends_offsets, None);
-    assert_eq!(parse(b"ok"), Ok(Outcome::Done));
-    assert_eq!(parse(br#"{"offset":7}"#), Ok(Outcome::Done));
-    assert!(parse(b"ok").unwrap_err().contains("has no offset"));
-    assert!(parse(b"{}").unwrap_err().contains("has no offset"));
-    assert_eq!(parse(br#"{"offset":7}"#), Ok(Outcome::Done));
-}
-
 #[test]
 fn parses_outputs_with_default_topic() {
-    let line = r#"{"outcome":"done","outputs":[{"key":"k","value":{"hex":"00ff"},
+    let line = r#"{"offset":7,"outcome":"done","outputs":[{"key":"k","value":{"hex":"00ff"},
         "headers":[["a","1"],["a",null]],"partition":3,"timestamp":7},{"topic":"t"}]}"#;
     let first = Output::to("out")
         .key("k")
@@ -118,39 +98,53 @@ fn parses_outputs_with_default_topic() {
         .partition(3)
         .timestamp(7);
     assert_eq!(parse(line), Ok(Outcome::Send(vec![first, Output::to("t")])));
-    assert_eq!(parse(r#"{"outputs":[]}"#), Ok(Outcome::Send(Vec::new())));
-    let nowhere = outcome(br#"{"outputs":[{}]}"#, &RequestId::at(7), &mut false, None);
+    assert_eq!(
+        parse_fields(r#""outcome":"done","outputs":[]"#),
+        Ok(Outcome::Send(Vec::new()))
+    );
+    let nowhere = outcome(
+        br#"{"offset":7,"outcome":"done","outputs":[{}]}"#,
+        &RequestId::at(7),
+        None,
+    );
     assert!(nowhere.unwrap_err().contains("--output"));
 }
 
 #[test]
-fn invalid_response_lists_expected_forms() {
+fn invalid_response_shows_the_form() {
     for line in [
         "",
         "fine",
-        "ok ok",
+        "ok",
+        "done",
+        "skip",
+        "{}",
+        r#"{"ok":true}"#,
+        r#"{"offset":7}"#,
+        r#"{"outcome":"done"}"#,
+        r#"{"offset":null,"outcome":"done"}"#,
+        r#"{"offset":7,"error":"busy"}"#,
+        r#"{"offset":7,"outcome":"done","ok":true}"#,
         "[]",
         "7",
         r#""ok""#,
         "{",
-        r#"{"outcome":"fine"}"#,
-        r#"{"outcom":"retry"}"#,
-        r#"{"outcome":"done","outcome":"skip"}"#,
+        r#"{"offset":7,"outcome":"fine"}"#,
+        r#"{"offset":7,"outcom":"retry"}"#,
+        r#"{"offset":7,"outcome":"done","outcome":"skip"}"#,
     ] {
         let error = parse(line).unwrap_err();
         assert!(error.contains(EXPECTED), "{line}: {error}");
     }
-    for line in [
-        r#"{"outcome":"done","after":"5s"}"#,
-        r#"{"outcome":"retry","after":"5"}"#,
-        r#"{"outcome":"done","error":"x"}"#,
-        r#"{"outcome":"done","ok":false}"#,
-        r#"{"ok":true,"error":"x"}"#,
-        r#"{"error":"x","outputs":[{}]}"#,
-        r#"{"outcome":"skip","outputs":[{}]}"#,
-        r#"{"outcome":"done","outputs":[{"key":{"hex":"0"}}]}"#,
+    for fields in [
+        r#""outcome":"done","after":"5s""#,
+        r#""outcome":"retry","after":"5""#,
+        r#""outcome":"done","error":"x""#,
+        r#""outcome":"retry","outputs":[{}]"#,
+        r#""outcome":"skip","outputs":[{}]"#,
+        r#""outcome":"done","outputs":[{"key":{"hex":"0"}}]"#,
     ] {
-        assert!(parse(line).is_err(), "{line}");
+        assert!(parse_fields(fields).is_err(), "{fields}");
     }
 }
 
@@ -161,10 +155,10 @@ fn errors_do_not_quote_the_response() {
         "marked",
         r#"{"marked":1}"#,
         r#"{"outcome":"marked"}"#,
-        r#"{"outcome":"retry","after":"marked"}"#,
+        r#"{"offset":7,"outcome":"retry","after":"marked"}"#,
         r#"{"offset":"marked"}"#,
-        r#"{"topic":"marked"}"#,
-        r#"{"outputs":[{"value":{"hex":"marked"}}]}"#,
+        r#"{"offset":7,"outcome":"done","topic":"marked"}"#,
+        r#"{"offset":7,"outcome":"done","outputs":[{"value":{"hex":"marked"}}]}"#,
         r#"{"outputs":[{"marked":1}]}"#,
         r#"{"outputs":"marked"}"#,
     ] {
