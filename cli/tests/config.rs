@@ -276,7 +276,7 @@ fn sighup_reloads_limits_and_reports_the_rest() {
 #[test]
 fn unreachable_cluster_fails_only_with_connect() {
     let (_port, address) = closed_port();
-    let check = format!("config check --json -G g -t t --brokers {address}");
+    let check = format!("config check --json --handler noop -G g -t t --brokers {address}");
     assert_eq!(run_json(&mut keyway(&check)).0, 0);
     let (code, checked) = run_json(keyway(&check).args(["--connect", "--timeout", "200ms"]));
     assert_eq!(
@@ -289,7 +289,10 @@ fn unreachable_cluster_fails_only_with_connect() {
 fn check_is_offline_without_connect() {
     let (port, address) = unresponsive_port();
     assert_eq!(
-        run_json(keyway("config check --json -G g -t t --exactly-once -b").arg(address)).0,
+        run_json(
+            keyway("config check --json --handler noop -G g -t t --exactly-once -b").arg(address)
+        )
+        .0,
         0
     );
     port.set_nonblocking(true).unwrap();

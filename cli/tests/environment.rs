@@ -115,22 +115,43 @@ fn empty_handler_is_bad_input() {
 
 #[test]
 fn empty_variables_warn_if_commits_change() {
-    let variables = [("KEYWAY_OUTPUT", ""), ("KEYWAY_RATE", "")];
+    let variables = [("KEYWAY_DEAD_LETTER", ""), ("KEYWAY_RATE", "")];
     let found = config_warnings("--handler exec:cat", &variables, None);
     assert!(
-        matches!(&found[..], [only] if only.starts_with("KEYWAY_OUTPUT is empty")),
+        matches!(&found[..], [only] if only.starts_with("KEYWAY_DEAD_LETTER is empty")),
         "{found:?}"
     );
-    let found = config_warnings("--handler exec:cat --output out", &variables, None);
+    let found = config_warnings("--handler exec:cat --dead-letter dead", &variables, None);
     assert_eq!(found, [""; 0]);
 }
 
 #[test]
-fn default_noop_handler_warns() {
-    let found = config_warnings("", &[], None);
+fn empty_output_or_exactly_once_is_bad_input() {
+    for (name, option) in [
+        ("KEYWAY_OUTPUT", "--output out"),
+        ("KEYWAY_EXACTLY_ONCE", "--exactly-once"),
+    ] {
+        let mut run = keyway("run --brokers mock --generate 1,1,1 --records 1 --handler noop");
+        let output = run.env(name, "").output().unwrap();
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{stderr}");
+        assert!(stderr.contains(&format!("{name} is empty")), "{stderr}");
+        let options = format!("--handler noop {option}");
+        assert_eq!(config_warnings(&options, &[(name, "")], None), [""; 0]);
+    }
+}
+
+#[test]
+fn handler_is_required() {
+    let (_port, address) = unresponsive_port();
+    let (code, checked) = run_config(&format!("check -G g -t t -b {address}"), &[], None);
     assert!(
-        matches!(&found[..], [only] if only.starts_with("no handler is set")),
-        "{found:?}"
+        code == 2 && checked.to_string().contains("--handler is missing"),
+        "{checked}"
+    );
+    assert_eq!(
+        run_config("show", &[], None).1["options"].get("handler"),
+        None
     );
     for intended in ["--handler noop", "--output out"] {
         assert_eq!(config_warnings(intended, &[], None), [""; 0]);

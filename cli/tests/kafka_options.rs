@@ -162,7 +162,13 @@ fn rejects_unexpanded_variables() {
             "group.instance.id=${HOSTNAME}",
         ],
     ] {
-        let mut all = vec!["--until-idle", "0s", "--brokers", &address];
+        let mut all = vec![
+            "--handler=noop",
+            "--until-idle",
+            "0s",
+            "--brokers",
+            &address,
+        ];
         all.extend(words);
         let (code, text) = run_stderr("run", &all);
         assert_eq!(code, Some(2), "{words:?}: {text}");
@@ -204,7 +210,10 @@ fn ineffective_start_suggests_reset_offsets() {
         // One group per case: the mock broker delays joins for a while after a member has left.
         let group = format!("{committed:?}{option}").replace([' ', ','], "-");
         commit(&broker, &group, committed);
-        let mut line = format!("run -b {} -t orders {option}", broker.bootstrap());
+        let mut line = format!(
+            "run -b {} -t orders --handler noop {option}",
+            broker.bootstrap()
+        );
         if !option.contains("--records") {
             line.push_str(" --until-idle 1s");
         }
@@ -248,7 +257,7 @@ fn missing_topic_suggests_similar_name() {
     broker.create_topic("orders", 1).unwrap();
     broker.create_topic("payments", 1).unwrap();
     let line = format!(
-        "run -b {} -G g -t order --until-idle 0s",
+        "run -b {} -G g -t order --handler noop --until-idle 0s",
         broker.bootstrap()
     );
     let (code, text) = run_stderr(&line, &[]);

@@ -56,7 +56,7 @@ fn jaas_password_may_contain_anything() {
          username=\\\"ann\\\" password=\"a #b;c=\";\n",
     );
     let (code, stderr) = run_stderr(
-        "config check -b 127.0.0.1:1 -G g -t t --config",
+        "config check -b 127.0.0.1:1 -G g -t t --handler noop --config",
         &[file.path().to_str().unwrap()],
     );
     assert_eq!(code, Some(0), "{stderr}");
@@ -81,7 +81,9 @@ fn unused_login_properties_are_warned_about() {
         ),
     ] {
         let (_, stderr) = run_stderr(
-            &format!("config check -b 127.0.0.1:1 -G g -t t {login} -X{property}=hunter2"),
+            &format!(
+                "config check -b 127.0.0.1:1 -G g -t t --handler noop {login} -X{property}=hunter2"
+            ),
             &[],
         );
         assert!(

@@ -91,7 +91,7 @@ fn rejects_invalid_broker_addresses() {
             &[]
         };
         for command in [
-            "run --topic t",
+            "run --topic t --handler noop",
             "group inspect",
             "dead-letters list --topic t",
         ] {

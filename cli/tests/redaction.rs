@@ -229,7 +229,7 @@ fn config_errors_leak_no_value() {
     let secret = format!("{SECRET_MARKER}-secret");
     let (_port, address) = unresponsive_port();
     let run = |words: &[&str]| {
-        let mut command = keyway("run --group g --topic t --until-idle 1s --brokers");
+        let mut command = keyway("run --group g --topic t --output out --until-idle 1s --brokers");
         let (text, code) = output_of(command.arg(&address).args(words));
         assert_eq!(code, Some(2), "{text}");
         assert_no_leak(&text);

@@ -30,6 +30,7 @@ impl Run {
     fn start(arguments: &str) -> Self {
         let [stdout, stderr] = [(); 2].map(|()| NamedTempFile::new().unwrap());
         let mut command = keyway(&format!("run {arguments}"));
+        command.env("KEYWAY_DEFAULT_HANDLER", "noop");
         command.env("RUST_LOG", "off,keyway=warn");
         command.stdin(Stdio::null());
         command.stdout(stdout.reopen().unwrap());

@@ -262,7 +262,14 @@ fn bounded_run_names_missing_acl() {
     let world = world();
     let user = READER.map(|(name, value)| format!("-X{name}={value}"));
     let run = |group: &str, topic: &str| {
-        let member = ["--json", "--group", group, "--topic", topic];
+        let member = [
+            "--json",
+            "--group",
+            group,
+            "--topic",
+            topic,
+            "--handler=noop",
+        ];
         let brokers = ["--brokers", world.cluster.bootstrap(), "--until-idle", "1s"];
         let user: Vec<&str> = user.iter().map(String::as_str).collect();
         run_json(&[&["run"][..], &member, &brokers, &user].concat())

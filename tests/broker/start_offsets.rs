@@ -173,6 +173,7 @@ fn start_time_applies_only_without_commit() {
     let run = |world: &World<'_>, start: &str| {
         let run = run_json(&[
             "run",
+            "--handler=noop",
             "--json",
             "--brokers",
             world.cluster.bootstrap(),

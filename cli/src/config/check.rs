@@ -64,7 +64,7 @@ impl Checks {
 
 pub(super) fn execute(args: &CheckArgs, json: bool) -> Result<ExitCode, CommandError> {
     let resolved = Resolved::of(&args.command_line)?;
-    let plan = Plan::of(&resolved.options, Vec::new())?;
+    let plan = Plan::of(&resolved, Vec::new())?;
     let keyway = supervisor::build(plan.builder)?;
     check_clients(&keyway).map_err(supervisor::start_error)?;
     let mut checks = Checks {

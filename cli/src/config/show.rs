@@ -81,6 +81,9 @@ fn options(resolved: &Resolved) -> BTreeMap<String, Value> {
     for (name, default) in resolved.options.dependent_defaults() {
         settings.insert(name.to_owned(), Setting::new([default], Source::Default));
     }
+    if resolved.missing_handler().is_some() {
+        settings.remove("handler");
+    }
     settings.extend(resolved.settings.options.clone());
     let values = settings.into_iter().map(|(name, setting)| {
         let text = Some(setting.text());

@@ -85,7 +85,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = parse::count::<u32>)]
     pub(crate) concurrency: u32,
 
-    /// What to do with each record
+    /// What to do with each record. Required, except with --output or the mock broker
     ///
     /// noop: nothing.
     ///
@@ -96,13 +96,13 @@ pub(crate) struct Args {
     /// fail:P: fail with probability P, from 0 to 1, at each attempt.
     ///
     /// exec:CMD: send the record to a child process started with "sh -c CMD", one per concurrent call. The child reads
-    /// a JSON line from stdin and responds with a JSON line on stdout.
+    /// a JSON line from stdin and responds with a line like {"offset":7,"outcome":"done"} on stdout.
     ///
     /// http:URL: post the record. 2xx means done. The statuses of --retry-status are a failed attempt, and any other
     /// rejects the record.
     ///
     /// Failed attempts are retried according to --retry. With --batch, sleep and spin take their time once per batch.
-    #[arg(long, value_name = "noop|sleep:2ms|spin:50us|fail:P|exec:CMD|http:URL", default_value = "noop", value_parser = HandlerKind::parse)]
+    #[arg(long, value_name = "noop|sleep:2ms|spin:50us|fail:P|exec:CMD|http:URL", default_value = "noop", hide_default_value = true, value_parser = HandlerKind::parse)]
     pub(crate) handler: HandlerKind,
 
     /// Timeout for a response from an exec:CMD child or the http:URL server. On timeout the attempt fails, and the

@@ -9,6 +9,7 @@ use super::args::{self, DeadLetterForm, MapFormat, MapsWithoutEpoch, Ordering};
 use super::guard::Guard;
 use super::memory_limit::default_budget;
 use super::mock_broker::MockCluster;
+use super::sources::Resolved;
 use super::{Options, client};
 use crate::handlers::{self, ChildPool, Concurrency, HandlerStats};
 use crate::http::Token;
@@ -31,12 +32,15 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// No handler is called once one of `write_errors` is set.
-    pub(crate) fn of(options: &Options, write_errors: Vec<FatalError>) -> Result<Self, CliError> {
-        let args = &options.args;
+    pub(crate) fn of(resolved: &Resolved, write_errors: Vec<FatalError>) -> Result<Self, CliError> {
+        let options @ Options { args, .. } = &resolved.options;
         let token = options.serve.token()?;
         let mock = MockCluster::start(args)?;
         let connection = client::connection(args, mock.as_ref())?;
         let topics = client::topics(args, mock.as_ref())?;
+        if let Some(error) = resolved.missing_handler() {
+            return Err(CliError::BadInput(error));
+        }
         options
             .guard
             .check_output(args, &connection.client, &topics)?;

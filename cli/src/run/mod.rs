@@ -65,7 +65,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
         events.as_ref().map(EventLog::fatal_error),
         record_file.as_deref().map(RecordFile::fatal_error),
     ];
-    let plan = Plan::of(options, write_errors.iter().flatten().cloned().collect())?;
+    let plan = Plan::of(&resolved, write_errors.iter().flatten().cloned().collect())?;
     let [events_error, record_file_error] = write_errors;
     let fatal_errors = [
         plan.children.as_deref().map(ChildPool::fatal_error),

@@ -56,7 +56,12 @@ fn plain_builder_uses_the_default() {
 fn command_uses_the_default() {
     let world = world_with_one_record();
     let arguments = [
-        &["run", "--brokers", world.cluster.bootstrap()][..],
+        &[
+            "run",
+            "--handler=noop",
+            "--brokers",
+            world.cluster.bootstrap(),
+        ][..],
         &["--group", &world.group, "--topic", &world.topic],
         &[
             "-X",

@@ -42,3 +42,12 @@ fn stray_line_completes_nothing() {
         assert!(log.contains(r#""outcome":"done""#), "{log}");
     }
 }
+
+#[test]
+fn run_without_a_handler_commits_nothing() {
+    let (code, log, committed) = run(&[]);
+    assert_eq!((code, committed), (Some(2), 0), "{log}");
+    assert!(log.contains("--handler is missing"), "{log}");
+    let (code, log, committed) = run(&["--handler", "noop"]);
+    assert_eq!((code, committed), (Some(0), RECORDS as i64), "{log}");
+}

@@ -119,6 +119,7 @@ fn version_without_the_fold_stops() {
     let (group, words) = (fixture.group(), fixture.topic("words"));
     let run = [
         "run",
+        "--handler=noop",
         "--brokers",
         fixture.cluster.bootstrap(),
         "--group",

@@ -107,8 +107,8 @@ fn causal_group_keeps_up_with_plain_group() {
     let cases = Cases::start(&CLIENTS);
     let prepared = cases.prepare(|case| {
         let mut dialogue = Dialogue::new(case);
-        let mut plain = Group::start(case, &dialogue.topic, 2, &[]);
-        let mut causal = Group::start(case, &dialogue.topic, 2, &["--causal"]);
+        let mut plain = Group::start(case, &dialogue.topic, 2, &["--handler=noop"]);
+        let mut causal = Group::start(case, &dialogue.topic, 2, &["--handler=noop", "--causal"]);
         dialogue.exchange("question");
         plain.until_committed(dialogue.records());
         causal.until_committed(dialogue.records());

@@ -9,14 +9,13 @@ use super::layer::{EQUIVALENT_PROPERTIES, Layer, Source};
 use crate::options::Options;
 use crate::properties::START;
 
-const NO_HANDLER_WARNING: &str = "no handler is set, so records are committed without being processed: set --handler, \
-    KEYWAY_HANDLER, or `url` or `exec` under [handler]. If that is intended, set the handler to noop";
+/// The ways to set a handler.
+const HANDLER_HINT: &str = "set --handler, KEYWAY_HANDLER, or `url` or `exec` under [handler]. To commit records without \
+    processing them, set the handler to noop";
 
 /// Options and properties that get a warning if their variable is empty, each with the effect of its default.
-const DEFAULT_EFFECTS: [(&str, &str); 11] = [
-    ("output", "records are committed without being forwarded"),
+const DEFAULT_EFFECTS: [(&str, &str); 9] = [
     ("dead-letter", "a record that fails blocks its key"),
-    ("exactly-once", "outputs may be duplicated after a crash"),
     ("causal", "records do not wait for their causes"),
     ("ordering", "only records with equal keys stay in order"),
     ("order-by", "only records with equal keys stay in order"),
@@ -32,7 +31,8 @@ const STARTS_AT_EARLIEST: &str = "partitions without a commit start at the earli
 /// Returns the warnings for a run. `empty` maps options and properties to their empty environment variable.
 ///
 /// # Errors
-/// If the handler's variable is empty, and a built-in handler from a lower-priority source would run instead.
+/// If the handler's variable is empty, and a built-in handler from a lower-priority source would run instead. Or if that
+/// of `--output` or `--exactly-once` is empty, and no other source turns the option on.
 pub(super) fn check(
     options: &Options,
     settings: &Layer,
@@ -48,6 +48,22 @@ pub(super) fn check(
             "{variable} is empty, so records would be committed without being processed: set it to a URL or to \
                  exec:CMD. If that is intended, set KEYWAY_HANDLER=noop"
         ));
+    }
+    for (name, is_on, advice) in [
+        (
+            "output",
+            options.args.output.is_some(),
+            "records would be committed without being forwarded: set it to a topic, or remove it",
+        ),
+        (
+            "exactly-once",
+            options.args.exactly_once,
+            "outputs could be duplicated after a crash: set it to true or false",
+        ),
+    ] {
+        if let Some(variable) = empty.get(name).filter(|_| !is_on) {
+            return Err(format!("{variable} is empty, so {advice}"));
+        }
     }
     let has =
         |name: &str| settings.options.contains_key(name) || settings.properties.contains_key(name);
@@ -65,10 +81,20 @@ pub(super) fn check(
         ))
     };
     let mut warnings: Vec<String> = lost.filter_map(warning).collect();
-    // Without a file, a run that only copies records or tries the mock broker needs no handler.
-    let needs_handler = has("file") || !(has("output") || options.wants_mock());
-    if handler.is_none() && needs_handler {
-        warnings.push(NO_HANDLER_WARNING.to_owned());
+    // The file may have lost its last table.
+    if handler.is_none() && has("file") && !needs_handler(options) {
+        warnings.push(format!("no handler is set: {HANDLER_HINT}"));
     }
     Ok(warnings)
+}
+
+/// Returns the error for a run that needs a handler and has none.
+pub(super) fn missing_handler(options: &Options, settings: &Layer) -> Option<String> {
+    (needs_handler(options) && !settings.options.contains_key("handler"))
+        .then(|| format!("--handler is missing: {HANDLER_HINT}"))
+}
+
+/// A run that only copies records, or tries the mock broker, needs no handler.
+fn needs_handler(options: &Options) -> bool {
+    options.args.output.is_none() && !options.wants_mock()
 }

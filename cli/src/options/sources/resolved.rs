@@ -86,6 +86,11 @@ impl Resolved {
         }
     }
 
+    /// Returns the error for a run that needs a handler and has none.
+    pub(crate) fn missing_handler(&self) -> Option<String> {
+        omissions::missing_handler(&self.options, &self.settings)
+    }
+
     /// Returns where an option's value comes from.
     pub(crate) fn source(&self, option: &str) -> &Source {
         let setting = self.settings.options.get(option);
