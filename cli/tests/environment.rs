@@ -92,7 +92,10 @@ fn conflicting_spellings_are_reported() {
 fn interpolated_variables_set_nothing_else() {
     let variables = [("KEYWAY_HANDLER_URL", "api"), ("KEYWAY_PATH", "orders")];
     let text = "[handler]\nurl = 'http://${KEYWAY_HANDLER_URL}/${KEYWAY_PATH}'";
-    assert_eq!(config_warnings("", &variables, Some(text)), [""; 0]);
+    assert_eq!(
+        config_warnings("--content-type json", &variables, Some(text)),
+        [""; 0]
+    );
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::common::server::ServerProcess;
 use crate::common::{
-    Run, count_events, failure_reasons, keyway_with_ulimit, poll_until, temp_file,
+    BINARY_VALUES, Run, count_events, failure_reasons, keyway_with_ulimit, poll_until, temp_file,
 };
 use crate::count;
 use crate::exec_child::{self, COMPLETE_ALL};
@@ -27,7 +27,7 @@ fn held_children(release: &Path) -> String {
 fn start(handler: &str, options: &str) -> Run {
     Run::from_command(
         keyway_with_ulimit(LIMIT).env("RUST_LOG", "error"),
-        &["--handler", handler],
+        &[BINARY_VALUES, "--handler", handler],
         &format!("{LOAD} --records 600 --handler-timeout 1m {options}"),
     )
 }

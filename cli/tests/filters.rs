@@ -1,7 +1,7 @@
 //! `--skip-tombstones` and `--only-header`. The engine's behaviour tests cover outages and causal delivery.
 
 use crate::common::topic::{Topic, finish};
-use crate::common::{run_stderr, temp_file};
+use crate::common::{BINARY_VALUES, run_stderr, temp_file};
 use crate::exec_child;
 use crate::http::{OK, Server};
 
@@ -32,7 +32,12 @@ fn tombstones_are_skipped_and_counted() {
             ("--records 50 --batch 4", 50, 45),
             ("--records 25 --ordering partition", 25, 22),
         ] {
-            let (summary, _) = finish(topic.command(handler, options).arg("--skip-tombstones"), 0);
+            let (summary, _) = finish(
+                topic
+                    .command(handler, options)
+                    .args(["--skip-tombstones", BINARY_VALUES]),
+                0,
+            );
             let counts =
                 ["records", "filtered", "failed"].map(|name| summary[name].as_u64().unwrap());
             assert_eq!(counts, [records, filtered, 0], "{handler} {options}");
@@ -48,7 +53,7 @@ fn rejected_tombstone_names_the_option() {
             let (_, log) = finish(
                 &mut topic.command(
                     handler,
-                    &format!("--until-idle 200ms --retry 10ms,1,10ms,1 {batch}"),
+                    &format!("--until-idle 200ms --retry 10ms,1,10ms,1 {BINARY_VALUES} {batch}"),
                 ),
                 1,
             );
@@ -64,7 +69,10 @@ fn filtered_records_do_not_lift_dead_letter_limits() {
         Server::start(|_| "400 Bad Request".to_owned()),
     );
     let options = "--skip-tombstones --dead-letter dead --until-idle 1s --concurrency 1";
-    let (_, log) = finish(&mut topic.command(&server.address, options), 1);
+    let (_, log) = finish(
+        topic.command(&server.address, options).arg(BINARY_VALUES),
+        1,
+    );
     assert!(
         log.contains("none was done") && !log.contains("null value"),
         "{log}"
@@ -95,7 +103,7 @@ fn filters_come_from_flags_variables_and_files() {
     let file = temp_file(
         "[handler]\nskip-tombstones = true\nonly-header = ['type=a', 'type=b=', 'region=eu']\npass-headers = ['region']",
     );
-    let command = || topic.command(&server.address, "--records 8");
+    let command = || topic.command(&server.address, &format!("--records 8 {BINARY_VALUES}"));
     for command in [
         command().args("--skip-tombstones --only-header type=a,type=b= --only-header region=eu --pass-headers region".split(' ')),
         command().envs([("KEYWAY_SKIP_TOMBSTONES", "true"), ("KEYWAY_ONLY_HEADER", "type=a, type=b=, region=eu"), ("KEYWAY_PASS_HEADERS", "ce_*, region")]),

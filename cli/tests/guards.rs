@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
-use crate::common::{Event, Run, count_events, output};
+use crate::common::{BINARY_VALUES, Event, Run, count_events, output};
 use crate::count;
 use crate::exec_child;
 
@@ -60,7 +60,7 @@ fn dead_letters_stop_at_default_limits() {
     let handler = rejecting_server();
     for (option, limit) in [("", 20), ("--max-dead-letters-in-a-row off ", 100)] {
         let options = format!("{option}--retry 1ms,1,1ms,5 {DLQ_OPTIONS}");
-        let mut run = Run::with_args(&["--handler", &handler], &options);
+        let mut run = Run::with_args(&[BINARY_VALUES, "--handler", &handler], &options);
         run.wait_until("the dead-letter limit", |events| {
             count::at_least(count_events(events, "dead"), limit) && nothing_in_flight(events)
         });
@@ -77,7 +77,7 @@ fn dead_letters_stop_at_default_limits() {
 fn bounded_run_exits_when_all_records_fail() {
     let handler = rejecting_server();
     let options = format!("--retry 1ms,1,1ms,5 --until-idle 2s {DLQ_OPTIONS}");
-    let run = Run::with_args(&["--handler", &handler], &options);
+    let run = Run::with_args(&[BINARY_VALUES, "--handler", &handler], &options);
     let (status, _, events) = run.wait_for_exit();
     let dead = count_events(&events, "dead");
     assert!(
@@ -91,7 +91,7 @@ fn dead_letter_limit_can_be_disabled() {
     let handler = rejecting_server();
     let options = "--retry 1ms,1,1ms,5 --dead-letter generated.dead --generate 300,100,10";
     let options = format!("{options} --records 300 --max-dead-letters off");
-    let run = Run::with_args(&["--handler", &handler], &options);
+    let run = Run::with_args(&[BINARY_VALUES, "--handler", &handler], &options);
     let (_, events) = run.success();
     assert_eq!(count_events(&events, "dead"), 300);
 }

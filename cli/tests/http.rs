@@ -15,7 +15,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::common::{Event, Run, assert_keys_in_order, closed_port, count_events, failure_reasons};
+use crate::common::{
+    BINARY_VALUES, Event, Run, assert_keys_in_order, closed_port, count_events, failure_reasons,
+};
 use crate::count;
 
 /// A request that the server received.
@@ -171,7 +173,9 @@ pub(crate) trait Stream: Read + Write {}
 impl<S: Read + Write> Stream for S {}
 
 fn run(address: &str, arguments: &str) -> Run {
-    Run::start(&format!("--handler http:{address} {arguments}"))
+    Run::start(&format!(
+        "--handler http:{address} {BINARY_VALUES} {arguments}"
+    ))
 }
 
 #[test]
@@ -415,7 +419,11 @@ fn thousand_concurrent_requests() {
     command.args(["-c", "ulimit -S -n 256; exec \"$0\" \"$@\""]);
     let run = Run::from_command(
         command.arg(env!("CARGO_BIN_EXE_keyway")),
-        &["--handler", &format!("http:{}", server.address)],
+        &[
+            BINARY_VALUES,
+            "--handler",
+            &format!("http:{}", server.address),
+        ],
         &format!(
             "--handler-timeout 1m --concurrency {REQUESTS} --generate {REQUESTS},{REQUESTS},10 --records {REQUESTS}"
         ),
@@ -487,7 +495,7 @@ fn https_verifies_against_ssl_cert_file() {
                 .env("RUST_LOG", "error")
                 .env("SSL_CERT_FILE", ca_file)
                 .env_remove("SSL_CERT_DIR"),
-            &["--handler", &handler],
+            &[BINARY_VALUES, "--handler", &handler],
             options,
         )
     };

@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use crate::common::server::ServerProcess;
 use crate::common::{
-    Run, count_events, failure_reasons, keyway, poll_until, run_stderr, unresponsive_port,
+    BINARY_VALUES, Run, count_events, failure_reasons, keyway, poll_until, run_stderr,
+    unresponsive_port,
 };
 use crate::http::{CLOSE_AFTER, OK, RAW, Request, Server, certificate, tls_server};
 
@@ -223,7 +224,7 @@ fn handler_ca_is_trusted() {
         .replace("http://127.0.0.1", "https://localhost");
     let ca = certificate("localhost.pem");
     let run = Run::with_args(
-        &["--handler", &url, "--handler-ca", &ca],
+        &[BINARY_VALUES, "--handler", &url, "--handler-ca", &ca],
         "--generate 3,1,1 --records 3 --retry 1",
     );
     assert_eq!(run.success().0["failed"], 0);
@@ -239,7 +240,7 @@ fn handler_ca_follows_its_file() {
     std::fs::copy(certificate("other.pem"), &ca).unwrap();
     let run = ServerProcess::start(
         keyway("run --generate 1,1,1")
-            .args(["--handler", &url, "--handler-ca"])
+            .args([BINARY_VALUES, "--handler", &url, "--handler-ca"])
             .arg(ca.path()),
     );
     run.wait_for_log("invalid peer certificate");
@@ -301,8 +302,11 @@ fn timeouts_are_counted_as_such() {
         "exec:cat >/dev/null".to_owned(),
     ] {
         let run = ServerProcess::start(
-            keyway("run --generate 1,1,1 --handler-timeout 100ms --retry 1")
-                .args(["--handler", &handler]),
+            keyway("run --generate 1,1,1 --handler-timeout 100ms --retry 1").args([
+                BINARY_VALUES,
+                "--handler",
+                &handler,
+            ]),
         );
         poll_until("a timed-out attempt", || {
             run.send_request("GET /metrics", &[], "")

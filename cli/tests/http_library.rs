@@ -12,7 +12,7 @@ use keyway::{
 use tokio::net::TcpSocket;
 use tokio::runtime::Runtime;
 
-use crate::common::{Run, count_events, poll_until};
+use crate::common::{BINARY_VALUES, Run, count_events, poll_until};
 use crate::count;
 
 /// Too few for a circuit breaker to open before their three attempts are used.
@@ -95,7 +95,7 @@ enum Consumer {
 impl Consumer {
     fn command(address: SocketAddr) -> Self {
         Self::Command(Run::start(&format!(
-            "--handler http:http://{address}/ --retry 300ms,1,300ms,3 --circuit 50%/20 --dead-letter dead \
+            "--handler http:http://{address}/ {BINARY_VALUES} --retry 300ms,1,300ms,3 --circuit 50%/20 --dead-letter dead \
              --generate {RECORDS},{KEYS},1 --records {RECORDS}"
         )))
     }

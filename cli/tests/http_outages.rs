@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::{Run, closed_port, count_events};
+use crate::common::{BINARY_VALUES, Run, closed_port, count_events};
 use crate::count;
 use crate::http::{CLOSE_AFTER, OK, Server};
 
@@ -12,7 +12,7 @@ use crate::http::{CLOSE_AFTER, OK, Server};
 fn refused_connections_use_attempts_only_without_a_breaker() {
     let (_port, address) = closed_port();
     let options = format!(
-        "--handler http:http://{address}/ --retry 1ms,1,1ms,2 --dead-letter dead --generate 1,1,1 --records 1"
+        "--handler http:http://{address}/ {BINARY_VALUES} --retry 1ms,1,1ms,2 --dead-letter dead --generate 1,1,1 --records 1"
     );
     let mut run = Run::start(&format!("{options} --circuit 50%/20"));
     run.wait_until("five calls", |events| {

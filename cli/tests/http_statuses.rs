@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::common::server::ServerProcess;
 use crate::common::topic::finish;
-use crate::common::{count_events, keyway, temp_file};
+use crate::common::{BINARY_VALUES, count_events, keyway, temp_file};
 use crate::http::{OK, Server};
 
 /// Starts a server that responds to the first attempt of key `key-N` with the Nth status, and to later attempts with
@@ -66,7 +66,7 @@ fn outage_with_404_opens_circuit_breaker() {
         }
     });
     let mut command = keyway("run --generate 200,200,1 --dead-letter dead --handler");
-    let run = ServerProcess::start(command.arg(&server.address));
+    let run = ServerProcess::start(command.args([&server.address, BINARY_VALUES]));
     run.wait_for_status("/not_ready/0/reason", "circuit_open");
     is_up.store(true, Ordering::Relaxed);
     let status = run.wait_for_status("/totals/done", 200);
@@ -127,7 +127,12 @@ fn multi_status_for_a_batch_warns_once() {
         let mut command = keyway(&format!(
             "run -b mock --generate 6,6,1 --records 6 {OPTIONS} {options} --handler"
         ));
-        let (_, log) = finish(command.arg(&server.address).env_remove("RUST_LOG"), 0);
+        let (_, log) = finish(
+            command
+                .args([&server.address, BINARY_VALUES])
+                .env_remove("RUST_LOG"),
+            0,
+        );
         assert_eq!(
             log.matches("set --reject-status 207").count(),
             warnings,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::common::{Run, count_events, failure_reasons};
+use crate::common::{BINARY_VALUES, Run, count_events, failure_reasons};
 use crate::http::{CLOSE_AFTER, RAW, Server, certificate, tls_server_with};
 
 const CHUNKED: &str = "transfer-encoding: chunked\r\n\r\n";
@@ -84,7 +84,10 @@ fn close_ends_only_an_unframed_body() {
             .address
             .replace("http://127.0.0.1", "https://localhost");
         let ca = certificate("localhost.pem");
-        let with_tls = Run::with_args(&["--handler", &url, "--handler-ca", &ca], ONE_ATTEMPT);
+        let with_tls = Run::with_args(
+            &[BINARY_VALUES, "--handler", &url, "--handler-ca", &ca],
+            ONE_ATTEMPT,
+        );
         for run in [with_tls, run(response, "")] {
             assert_eq!(error_of(run).is_none(), is_done, "{rest}");
         }

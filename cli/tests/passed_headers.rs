@@ -1,5 +1,6 @@
 //! `--pass-headers`. `tests/interop/cloud_events.rs` tests it with the CloudEvents SDK.
 
+use crate::common::BINARY_VALUES;
 use crate::common::run_stderr;
 use crate::common::topic::{Topic, finish};
 use crate::http::{OK, Server};
@@ -16,7 +17,7 @@ fn ordinary_names_pass_if_typed_in_full() {
     let headers = Vec::from_iter(ONLY_BY_NAME.split(' ').map(|name| (name, Some("passed"))));
     topic.add("k", Some("v"), &headers);
     let options = format!(
-        "--records 1 --pass-headers app-*,{}",
+        "--records 1 {BINARY_VALUES} --pass-headers app-*,{}",
         ONLY_BY_NAME.replace(' ', ",")
     );
     finish(&mut topic.command(&server.address, &options), 0);
@@ -104,7 +105,7 @@ fn record_sets_only_the_passed_headers() {
         ("ce_datacontenttype", Some("text/csv")),
     ]);
     topic.add("k", Some("v"), &headers);
-    let [plain, mut passed] = ["", "--pass-headers tenant,app-*,ce_*"].map(|option| {
+    let [plain, mut passed] = [BINARY_VALUES, "--pass-headers tenant,app-*,ce_*"].map(|option| {
         finish(
             &mut topic.command(
                 &server.address,
@@ -151,7 +152,10 @@ fn invalid_headers_reject_the_record() {
     topic.add("over", Some("v"), &many);
     topic.add("fits", Some("v"), &many[1..]);
     let (summary, log) = finish(
-        &mut topic.command(&server.address, "--pass-headers app-* --until-idle 200ms"),
+        &mut topic.command(
+            &server.address,
+            &format!("--pass-headers app-* --until-idle 200ms {BINARY_VALUES}"),
+        ),
         1,
     );
     assert_eq!(

@@ -14,7 +14,7 @@ use keyway::group::{Group, OpenTransactions};
 use keyway::testing::{MockBroker, MockFault, MockRequest};
 use serde_json::Value;
 
-use crate::common::{keyway, unresponsive_port};
+use crate::common::{BINARY_VALUES, keyway, unresponsive_port};
 
 const SECRET_MARKER: &str = "m4rk3d";
 
@@ -70,7 +70,14 @@ fn run_against(broker: &MockBroker, handler: &str, mut command: Command) -> (Str
     let events = folder.path().join("events");
     let brokers = broker.bootstrap();
     command
-        .args(["--brokers", &brokers, "--handler", handler, "--events"])
+        .args([
+            "--brokers",
+            &brokers,
+            "--handler",
+            handler,
+            BINARY_VALUES,
+            "--events",
+        ])
         .arg(&events);
     let (text, _) = output_of(&mut command);
     (text, failure_reasons(&events))

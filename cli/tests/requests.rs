@@ -1,12 +1,14 @@
 //! The content type and the headers of `--handler http:URL`.
 
-use crate::common::{Run, count_events, failure_reasons, keyway, run_stderr, temp_file};
+use crate::common::{
+    BINARY_VALUES, Run, closed_port, count_events, failure_reasons, keyway, run_stderr, temp_file,
+};
 use crate::http::{OK, Server};
 
 #[test]
-fn content_type_is_octet_stream_unless_set() {
+fn content_type_comes_from_an_option() {
     for (options, expected) in [
-        (&[][..], "application/octet-stream"),
+        (&["--content-type", "json"][..], "application/json"),
         (
             &["--content-type", "text/plain; charset=utf-8"],
             "text/plain; charset=utf-8",
@@ -25,6 +27,33 @@ fn content_type_is_octet_stream_unless_set() {
 }
 
 #[test]
+fn content_type_is_required_for_a_body() {
+    let (_port, address) = closed_port();
+    for (options, is_missing) in [
+        ("", true),
+        ("--pass-headers tenant", true),
+        ("--batch 2", false),
+        ("--pass-headers ce_*", false),
+        (&format!("--schema-registry http://{address}"), false),
+    ] {
+        let check = format!(
+            "config check --brokers mock --generate 1,1,1 --handler http://{address}/ {options}"
+        );
+        let (code, stderr) = run_stderr(&check, &[]);
+        assert_eq!(
+            code,
+            Some(if is_missing { 2 } else { 0 }),
+            "{options}: {stderr}"
+        );
+        assert_eq!(
+            stderr.contains("--content-type is missing"),
+            is_missing,
+            "{stderr}"
+        );
+    }
+}
+
+#[test]
 fn header_secret_follows_its_file() {
     let token = temp_file("\u{feff}old\r\n");
     let server = Server::start(|request| match request.header("authorization") {
@@ -34,7 +63,13 @@ fn header_secret_follows_its_file() {
     let header = format!("Authorization: Bearer {{file:{}}}", token.path().display());
     let mut run = Run::from_command(
         keyway("").env("TENANT", "b"),
-        &["--header", &header, "--header", "X-Tenant:{a} {env:TENANT}"],
+        &[
+            BINARY_VALUES,
+            "--header",
+            &header,
+            "--header",
+            "X-Tenant:{a} {env:TENANT}",
+        ],
         &format!(
             "--handler {} --generate 1,1,1 --records 1 --retry 50ms,1,50ms,0",
             server.address
@@ -178,7 +213,7 @@ fn config_check_rejects_invalid_port() {
     for (port, code) in [("80800", 2), ("8o80", 2), ("65536", 2), ("65535", 0)] {
         let (actual, stderr) = run_stderr(
             "config check --brokers mock --generate 1,1,1 --handler",
-            &[&format!("http://127.0.0.1:{port}/orders")],
+            &[&format!("http://127.0.0.1:{port}/orders"), BINARY_VALUES],
         );
         assert_eq!(actual, Some(code), "{port}: {stderr}");
         assert_eq!(stderr.contains("port must be"), code == 2, "{stderr}");

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::metrics::v1::{metric::Data, number_data_point};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span, span::SpanKind};
 use prost::Message;
 
-use crate::common::{keyway, temp_file, unresponsive_port};
+use crate::common::{BINARY_VALUES, keyway, temp_file, unresponsive_port};
 use crate::exec_child;
 use crate::http::{OK, Request, Server, certificate, tls_server};
 
@@ -95,7 +95,7 @@ fn traceparent(trace: &[u8], span: &[u8]) -> String {
 fn trace_propagates_through_groups_and_handlers() {
     let (broker, receiver, service, lines) =
         (traced_broker(), ok_server(), ok_server(), temp_file(""));
-    let options = format!("--output out --handler {}", service.address);
+    let options = format!("--output out {BINARY_VALUES} --handler {}", service.address);
     run_for_log(
         run_one_record(&broker, "in", &options).env(ENDPOINT_VARIABLE, &receiver.address),
         0,
@@ -140,7 +140,7 @@ fn trace_propagates_through_groups_and_handlers() {
 fn context_is_forwarded_without_exporter() {
     let (broker, service) = (traced_broker(), ok_server());
     run_for_log(
-        run_one_record(&broker, "in", "--handler").arg(&service.address),
+        run_one_record(&broker, "in", "--handler").args([&service.address, BINARY_VALUES]),
         0,
     );
     let request = service.requests().remove(0);

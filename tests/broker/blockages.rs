@@ -47,6 +47,7 @@ fn assert_ends(records: usize, first: Option<&Path>) {
             &world.topic,
             "--handler",
             &url,
+            "--content-type=text/plain",
             "--dead-letter",
             &dead,
         ];

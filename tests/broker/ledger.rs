@@ -58,6 +58,7 @@ fn attempts_and_retry_after_survive_restarts() {
     let more = [
         "--handler",
         &url,
+        "--content-type=text/plain",
         "--dead-letter",
         &dead,
         "--retry=700ms,1,700ms,5",

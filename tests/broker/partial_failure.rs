@@ -27,7 +27,15 @@ fn run(world: &World<'_>, respond: fn() -> &'static str, more: &[&str]) -> HttpP
         }
     });
     let (group, topic) = (&*world.group, &*world.topic);
-    let own = ["--group", group, "--topic", topic, "--handler", &url];
+    let own = [
+        "--group",
+        group,
+        "--topic",
+        topic,
+        "--handler",
+        &url,
+        "--content-type=text/plain",
+    ];
     let run = ["run", "--brokers", world.cluster.bootstrap()];
     HttpProcess::command(&[&run[..], &own, more].concat())
 }

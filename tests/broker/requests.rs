@@ -81,17 +81,21 @@ fn records_choose_their_content_type_and_headers_are_filtered() {
 }
 
 #[test]
-fn missing_option_is_suggested_once() {
+fn schema_registry_is_suggested_once() {
     let url = http_service::start(|_| "200 OK");
-    for (value, options, hint, count) in [
-        ("{}", &[][..], "--content-type application/json", 1),
-        ("{}", &["--content-type", "json"], "--content-type", 0),
-        ("\0\0\0\0\x07{}", &[], "--schema-registry URL", 1),
+    for (value, content_type, count) in [
+        ("{}", "json", 0),
+        ("\0\0\0\0\x07{}", "json", 1),
+        ("\0\0\0\0\x07{}", "application/octet-stream", 0),
     ] {
         let output = run(
             vec![record(value); 3],
-            &[&["--handler", &url], options].concat(),
+            &["--handler", &url, "--content-type", content_type],
         );
-        assert_eq!(output.stderr.matches(hint).count(), count, "{output:?}");
+        assert_eq!(
+            output.stderr.matches("--schema-registry URL").count(),
+            count,
+            "{output:?}"
+        );
     }
 }

@@ -69,6 +69,7 @@ fn command_isolates_a_failing_tenant() {
         &format!("--group={}", world.group),
         &format!("--topic={}", world.topic),
         &format!("--handler={url}"),
+        "--content-type=text/plain",
         &format!("--dead-letter={dead}"),
         "--retry=2",
         "--tenant=prefix:/",

@@ -42,7 +42,7 @@ fn newest_value_survives_kills() {
     });
     // A static member takes its partitions back without waiting for a session to expire.
     let command = format!(
-        "run --brokers {} --group {} --topic {} --handler {url}/ --latest-wins --concurrency 2 --commit-interval 0s --start earliest \
+        "run --brokers {} --group {} --topic {} --handler {url}/ --content-type text/plain --latest-wins --concurrency 2 --commit-interval 0s --start earliest \
          -X group.protocol=classic -X group.instance.id=only",
         world.cluster.bootstrap(),
         world.group,

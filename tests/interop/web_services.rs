@@ -108,7 +108,7 @@ fn starlette_finishes_streamed_work() {
     let printed = peers::with_service("starlette_service.py", &[], |url| {
         let brokers = cluster.bootstrap();
         let line = format!(
-            "run -b {brokers} -G {group} -t {topic} --handler {url} --handler-timeout 3s --records 4"
+            "run -b {brokers} -G {group} -t {topic} --handler {url} --content-type text/plain --handler-timeout 3s --records 4"
         );
         let run = run_json(&Vec::from_iter(line.split(' ')));
         assert_eq!((run.code, &run.json["records"]), (0, &json!(4)), "{run:?}");

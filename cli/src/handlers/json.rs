@@ -97,7 +97,7 @@ struct Request<'r> {
 
 /// Returns a record as JSON on one line, or its outcome if that is impossible.
 pub(super) async fn of(record: &Record, requests: &Requests) -> Result<Vec<u8>, Outcome> {
-    requests.suggest_options(record, false);
+    requests.suggest_registry(record);
     let decoded = requests.decode(record).await?;
     let [key, value] =
         [&decoded.key, &decoded.value].map(|part| part.as_ref().map(|part| part.json.as_bytes()));

@@ -18,7 +18,7 @@ use crate::output::log;
 // Not a doc comment: clap would use it as the command's help.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RequestOptions {
-    /// Content type of the values [default: application/octet-stream]
+    /// Content type of the values. Required with http:URL, except with --batch or --schema-registry
     ///
     /// "record" takes it from each record's header content-type. With a JSON type, exec:CMD and batches get each value as
     /// JSON instead of as a string, and a value that is not JSON is rejected.
@@ -163,6 +163,19 @@ impl Requests {
         }
     }
 
+    /// Checks that a value can be sent as the body of a request. A server that does not expect its type may see no body,
+    /// and still respond 200.
+    pub(super) fn require_content_type(&self) -> Result<(), String> {
+        match self.content_type {
+            Some(_) => Ok(()),
+            None => Err(
+                "--content-type is missing: name the type of the records' values, such as application/json, text/plain or \
+                 application/octet-stream. With \"record\", each record's header content-type has it"
+                    .to_owned(),
+            ),
+        }
+    }
+
     pub(super) fn is_forwarded(&self, header: &Header<'_>) -> bool {
         let name = header.name_bytes();
         let matches = |pattern: &String| match pattern.strip_suffix('*') {
@@ -195,7 +208,7 @@ impl Requests {
                     (!self.passes_content_type || of_record(b"ce_specversion").is_none())
                         .then_some(OCTET_STREAM)
                 }),
-            None => Some(OCTET_STREAM),
+            None => None,
         }
     }
 
@@ -243,24 +256,18 @@ impl Requests {
             .filter(|_| self.content_type(record).as_ref().is_some_and(is_json))
     }
 
-    /// Warns once if a value seems to need an option. `is_body` is true if the value is the body of an HTTP request.
-    pub(super) fn suggest_options(&self, record: &Record, is_body: bool) {
-        let value = record.value().unwrap_or_default();
-        let looks_like_json = matches!(value.trim_ascii(), [b'{', .., b'}'] | [b'[', .., b']']);
-        let hint = match &self.content_type {
-            Some(ContentType::Fixed(content_type)) if !is_json(content_type) => return,
-            _ if self.registry.is_none() && looks_framed(value) => {
-                "values start with a zero byte, like Avro, Protobuf or JSON Schema from a schema registry's serializer: \
-                 --schema-registry URL decodes them into JSON"
-            }
-            None if is_body && looks_like_json => {
-                "values look like JSON, but are sent as application/octet-stream, and many servers then see an empty body: set \
-                 --content-type application/json"
-            }
-            _ => return,
-        };
-        self.hinted
-            .call_once(|| tracing::warn!(runbook = crate::output::log::SETTINGS, "{hint}"));
+    /// Warns once if a value seems to need a schema registry.
+    pub(super) fn suggest_registry(&self, record: &Record) {
+        let is_opaque = matches!(&self.content_type, Some(ContentType::Fixed(it)) if !is_json(it));
+        if !is_opaque && self.registry.is_none() && record.value().is_some_and(looks_framed) {
+            self.hinted.call_once(|| {
+                tracing::warn!(
+                    runbook = crate::output::log::SETTINGS,
+                    "values start with a zero byte, like Avro, Protobuf or JSON Schema from a schema registry's serializer: \
+                     --schema-registry URL decodes them into JSON"
+                );
+            });
+        }
     }
 }
 

@@ -36,7 +36,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("quote-answers", "Quote unexpected responses in errors"),
     ]),
     ("HTTP handler", &[
-        ("content-type", "Content type of each request"),
+        ("content-type", "Content type of the values; required"),
         ("header", "Add a header to each request"),
         ("forward-headers", "Send these record headers too"),
         ("pass-headers", "Send these under their own names, like ce_*"),
@@ -149,7 +149,7 @@ const EXAMPLES: &str = "\
 Examples:
   keyway run --brokers mock --handler sleep:2ms --concurrency 200 --until-idle 1s
   keyway run --brokers kafka:9092 --group billing --topic orders --handler 'exec:./charge'
-  keyway run --file keyway.toml --handler http:http://localhost:8080/orders --http 9464";
+  keyway run --file keyway.toml --handler http://localhost:8080/orders --content-type json";
 
 fn name_of(option: &Arg) -> String {
     let short = || option.get_short().map(String::from);

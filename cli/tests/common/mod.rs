@@ -21,6 +21,9 @@ use crate::count;
 /// The timeout for any awaited condition.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The option that `--handler http:URL` needs for values that are not JSON.
+pub(crate) const BINARY_VALUES: &str = "--content-type=application/octet-stream";
+
 /// Returns a `keyway` command with these space-separated arguments.
 pub(crate) fn keyway(arguments: &str) -> Command {
     let mut command = isolated(env!("CARGO_BIN_EXE_keyway"));

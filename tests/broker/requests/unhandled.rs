@@ -3,6 +3,7 @@
 use std::fs;
 
 use keyway_tests::command::Running;
+use keyway_tests::http_service;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
 
 const RECORDS: usize = 20;
@@ -50,4 +51,13 @@ fn run_without_a_handler_commits_nothing() {
     assert!(log.contains("--handler is missing"), "{log}");
     let (code, log, committed) = run(&["--handler", "noop"]);
     assert_eq!((code, committed), (Some(0), RECORDS as i64), "{log}");
+}
+
+/// Like Express, the service responds 200 whether or not it can read the body.
+#[test]
+fn run_without_a_content_type_commits_nothing() {
+    let url = http_service::start(|_| "200 OK");
+    let (code, log, committed) = run(&["--handler", &url]);
+    assert_eq!((code, committed), (Some(2), 0), "{log}");
+    assert!(log.contains("--content-type is missing"), "{log}");
 }

@@ -49,7 +49,7 @@ fn run(
     let (brokers, group) = (cluster.bootstrap(), cluster.unique("group"));
     let start = |member| {
         let command = format!(
-            "run --brokers {brokers} --group {group} --topic {topic} --start earliest --handler {url}/{member} {options}"
+            "run --brokers {brokers} --group {group} --topic {topic} --start earliest --handler {url}/{member} --content-type text/plain {options}"
         );
         HttpProcess::command(&Vec::from_iter(command.split(' ')))
     };

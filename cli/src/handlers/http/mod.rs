@@ -68,7 +68,7 @@ impl HttpHandler {
     pub(super) fn new(url: Uri, settings: &Settings<'_>) -> Result<Self, String> {
         settings.statuses.check()?;
         let connector = settings.tls.connector(&url)?;
-        Ok(Self {
+        let handler = Self {
             pool: Pool::new(
                 url,
                 connector,
@@ -92,7 +92,11 @@ impl HttpHandler {
             } else {
                 0
             },
-        })
+        };
+        if settings.batch.is_none() {
+            handler.requests.require_content_type()?;
+        }
+        Ok(handler)
     }
 
     /// Makes one attempt for these records. Returns its outcome unless it has succeeded.
@@ -202,7 +206,7 @@ impl HttpHandler {
     }
 
     async fn post_record(&self, record: &Record) -> Result<(), Outcome> {
-        self.requests.suggest_options(record, true);
+        self.requests.suggest_registry(record);
         let (headers, body, _reserved) = self.requests.prepare(|| self.request_of(record)).await?;
         self.post(std::slice::from_ref(record), headers, body).await
     }
