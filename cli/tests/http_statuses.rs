@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::common::server::ServerProcess;
-use crate::common::topic::finish;
 use crate::common::{BINARY_VALUES, count_events, keyway, temp_file};
 use crate::http::{OK, Server};
 
@@ -116,27 +115,16 @@ fn lone_503_is_a_failure() {
 }
 
 #[test]
-fn multi_status_for_a_batch_warns_once() {
+fn multi_status_rejects_only_a_batch() {
     let server = Server::start(|_| "207 Multi-Status".to_owned());
-    for (options, warnings) in [
-        ("--batch 2", 1),
-        ("--batch 2 --done-status 207", 0),
-        ("--batch 2 --reject-status 207", 0),
-        ("", 0),
+    for (options, done_and_dead) in [
+        ("--batch 2", [0, 6]),
+        ("--batch 2 --done-status 207", [6, 0]),
+        ("", [6, 0]),
     ] {
-        let mut command = keyway(&format!(
-            "run -b mock --generate 6,6,1 --records 6 {OPTIONS} {options} --handler"
-        ));
-        let (_, log) = finish(
-            command
-                .args([&server.address, BINARY_VALUES])
-                .env_remove("RUST_LOG"),
-            0,
-        );
-        assert_eq!(
-            log.matches("set --reject-status 207").count(),
-            warnings,
-            "{log}"
-        );
+        let run = server.run(&format!("--generate 6,6,1 --records 6 {OPTIONS} {options}"));
+        let (_, events) = run.success();
+        let counts = ["done", "dead"].map(|kind| count_events(&events, kind));
+        assert_eq!(counts, done_and_dead, "{options}");
     }
 }

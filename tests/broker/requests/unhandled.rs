@@ -61,3 +61,20 @@ fn run_without_a_content_type_commits_nothing() {
     assert_eq!((code, committed), (Some(2), 0), "{log}");
     assert!(log.contains("--content-type is missing"), "{log}");
 }
+
+#[test]
+fn multi_status_leaves_the_failed_record_incomplete() {
+    let url = http_service::start(|request| {
+        if request.body.contains(r#""offset":7,"#) {
+            "207 Multi-Status"
+        } else {
+            "200 OK"
+        }
+    });
+    let (code, log, committed) = run(&["--handler", &url, "--batch=10"]);
+    assert_eq!((code, committed), (Some(1), 7), "{log}");
+    assert!(
+        log.contains(&format!(r#""records":{},"#, RECORDS - 1)),
+        "{log}"
+    );
+}

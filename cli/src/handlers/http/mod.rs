@@ -21,7 +21,7 @@ mod template;
 mod tls;
 mod unanswered;
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use hyper::body::Incoming;
@@ -60,8 +60,6 @@ pub(super) struct HttpHandler {
     passed_headers: PassedHeaders,
     statuses: Statuses,
     max_quoted_bytes: usize,
-    /// `None` without `--batch`.
-    multi_status_warning: Option<Once>,
 }
 
 impl HttpHandler {
@@ -85,8 +83,10 @@ impl HttpHandler {
                 &settings.requests.pass_headers,
                 &settings.requests.header,
             )?,
-            statuses: settings.statuses.clone(),
-            multi_status_warning: settings.batch.map(|_| Once::new()),
+            statuses: settings
+                .statuses
+                .clone()
+                .for_batches(settings.batch.is_some()),
             max_quoted_bytes: if settings.quote_responses {
                 MAX_QUOTED_BYTES
             } else {
@@ -160,7 +160,6 @@ impl HttpHandler {
     ) -> Result<(), Outcome> {
         let (head, body) = response.into_parts();
         let status = self.statuses.equivalent(head.status);
-        self.warn_of_multi_status(status);
         if self.statuses.needs_complete_body(head.status) {
             let read = body::read_to_end(&head, body, deadline, self.timeout).await;
             return read.map_err(|error| {
@@ -175,19 +174,6 @@ impl HttpHandler {
         let delay = retry_after::delay(&head.headers, SystemTime::now());
         let error = format!("http: {}{}{quoted}", head.status, advice(&head));
         Err(Failure::http_status(status.as_u16(), delay, error).into())
-    }
-
-    fn warn_of_multi_status(&self, status: StatusCode) {
-        if let (StatusCode::MULTI_STATUS, Some(warning)) = (status, &self.multi_status_warning) {
-            warning.call_once(|| {
-                tracing::warn!(
-                    runbook = crate::output::log::SETTINGS,
-                    "http: 207 Multi-Status completes the whole batch, including records that its body rejects. If the \
-                     server sends 207 only when a record fails, set --reject-status 207 to split such batches. \
-                     --done-status 207 turns this warning off"
-                );
-            });
-        }
     }
 
     async fn request_of(&self, record: &Record) -> Result<(HeaderMap, Vec<u8>), Outcome> {
@@ -246,6 +232,9 @@ impl External for HttpHandler {
 fn advice(head: &Parts) -> String {
     let location = head.headers.get(LOCATION).and_then(|url| url.to_str().ok());
     match (head.status, location) {
+        (StatusCode::MULTI_STATUS, _) => {
+            " (if it means that every record is done, set --done-status 207)".to_owned()
+        }
         (StatusCode::UNSUPPORTED_MEDIA_TYPE, _) => " (see --content-type)".to_owned(),
         (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, _) => " (see --forward-headers)".to_owned(),
         (status, Some(location)) if status.is_redirection() => {

@@ -30,7 +30,7 @@ pub(crate) struct Statuses {
     #[arg(long, value_name = "STATUS,..", value_delimiter = ',', value_parser = StatusPattern::parse)]
     overloaded_status: Vec<StatusPattern>,
 
-    /// With http:URL: statuses that reject the record without a retry, besides the remaining 4xx
+    /// With http:URL: statuses that reject the record without a retry, besides the remaining 4xx, and 207 with --batch
     #[arg(long, value_name = "STATUS,..", value_delimiter = ',', value_parser = StatusPattern::parse)]
     reject_status: Vec<StatusPattern>,
 
@@ -39,9 +39,19 @@ pub(crate) struct Statuses {
     /// The body is read up to 64 KiB or --handler-timeout. A server that does its work while it streams can lose records.
     #[arg(long)]
     allow_incomplete_body: bool,
+
+    #[arg(skip)]
+    is_for_batches: bool,
 }
 
 impl Statuses {
+    pub(super) fn for_batches(self, is_for_batches: bool) -> Self {
+        Self {
+            is_for_batches,
+            ..self
+        }
+    }
+
     fn overrides(&self) -> [(StatusClass, &'static str, &[StatusPattern]); 4] {
         [
             (StatusClass::Done, "--done-status", &self.done_status),
@@ -85,6 +95,10 @@ impl Statuses {
         match class_of(StatusPattern::Code(code))
             .or_else(|| class_of(StatusPattern::Hundreds(code / 100)))
         {
+            // Only the body says which records of the batch have failed.
+            None if self.is_for_batches && status == StatusCode::MULTI_STATUS => {
+                StatusCode::BAD_REQUEST
+            }
             None => status,
             Some(StatusClass::Done) => StatusCode::OK,
             // These remain a sign that the server is down.
