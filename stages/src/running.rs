@@ -120,11 +120,25 @@ impl Running {
     /// stages, and `/live` and `/ready` fail if those of any stage do. A stage's own paths and page are below `/STAGE/`.
     #[doc(alias("respond", "http", "metrics"))]
     pub fn answer(&self, method: &str, path_and_query: &str) -> Answer {
+        self.route(method, path_and_query, Engine::answer)
+    }
+
+    /// Responds like [`answer`](Self::answer), with all error texts, as [`Engine::answer_with_errors`] does.
+    pub fn answer_with_errors(&self, method: &str, path_and_query: &str) -> Answer {
+        self.route(method, path_and_query, Engine::answer_with_errors)
+    }
+
+    fn route(
+        &self,
+        method: &str,
+        path_and_query: &str,
+        answer: fn(&Engine, &str, &str) -> Answer,
+    ) -> Answer {
         let target = path_and_query.trim_start_matches('/');
         let (first, rest) = target.split_at(target.find(['/', '?']).unwrap_or(target.len()));
         let is_own_path = matches!(first, "metrics" | "live" | "ready") && !rest.starts_with('/');
         if let Some(engine) = self.engine(first).filter(|_| !is_own_path) {
-            return engine.answer(method, rest);
+            return answer(engine, method, rest);
         }
         match first {
             _ if !["GET", "HEAD"].contains(&&*method.to_ascii_uppercase()) => {

@@ -1,5 +1,6 @@
 //! What the command's handlers get for records with headers, JSON or a schema id. The mock broker generates none of these.
 
+mod leaks;
 mod unhandled;
 
 use std::fs;

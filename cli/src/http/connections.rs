@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +58,7 @@ pub(super) struct ServerState {
 pub(super) async fn accept(socket: TcpListener, state: Arc<ServerState>) {
     let mut open: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
-        let Ok((stream, _)) = socket.accept().await else {
+        let Ok((stream, peer)) = socket.accept().await else {
             tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
@@ -66,15 +67,20 @@ pub(super) async fn accept(socket: TcpListener, state: Arc<ServerState>) {
         if open.len() >= MAX_CONNECTIONS {
             open.drain(..1).for_each(|oldest| oldest.abort());
         }
-        open.push_back(tokio::spawn(serve_connection(stream, Arc::clone(&state))));
+        open.push_back(tokio::spawn(serve_connection(
+            stream,
+            peer.ip(),
+            Arc::clone(&state),
+        )));
         // Yield, so that in a burst each connection is polled before it can be evicted.
         tokio::task::yield_now().await;
     }
 }
 
-async fn serve_connection(stream: TcpStream, state: Arc<ServerState>) {
-    let service =
-        service_fn(|request| async { Ok::<_, Infallible>(response(state.respond(request).await)) });
+async fn serve_connection(stream: TcpStream, peer: IpAddr, state: Arc<ServerState>) {
+    let service = service_fn(|request| async {
+        Ok::<_, Infallible>(response(state.respond(request, peer).await))
+    });
     let connection = http1::Builder::new()
         .keep_alive(false)
         .half_close(true)
@@ -85,7 +91,7 @@ async fn serve_connection(stream: TcpStream, state: Arc<ServerState>) {
 }
 
 impl ServerState {
-    async fn respond(self: &Arc<Self>, request: hyper::Request<Incoming>) -> Answer {
+    async fn respond(self: &Arc<Self>, request: hyper::Request<Incoming>, peer: IpAddr) -> Answer {
         let (head, body) = request.into_parts();
         let body = match Limited::new(body, MAX_BODY_BYTES).collect().await {
             Ok(body) => body.to_bytes().into(),
@@ -110,6 +116,7 @@ impl ServerState {
             body,
             headers: head.headers,
             is_for_known_host,
+            peer,
         };
         if method != Method::POST {
             return (self.handler)(&request);

@@ -15,12 +15,13 @@ mod connections;
 mod hosts;
 mod token;
 
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use hyper::HeaderMap;
+use hyper::header::HeaderName;
 use keyway::Answer;
 
 pub(crate) use self::address::{ListenAddress, address};
@@ -45,6 +46,20 @@ pub(crate) struct Request {
     headers: HeaderMap,
     /// True if `Host` is an address, or a name of this server.
     is_for_known_host: bool,
+    /// The address of the connection's other end.
+    peer: IpAddr,
+}
+
+impl Request {
+    /// Returns true if the client is on this host. A sidecar or another local proxy connects from loopback too, for
+    /// anyone, and so does a browser for a page that uses DNS rebinding.
+    pub(crate) fn is_local(&self) -> bool {
+        let mut names = self.headers.keys().map(HeaderName::as_str);
+        let is_proxied = names.any(|name| {
+            matches!(name, "forwarded" | "via" | "x-real-ip") || name.starts_with("x-forwarded-")
+        });
+        self.peer.to_canonical().is_loopback() && self.is_for_known_host && !is_proxied
+    }
 }
 
 /// Returns a one-line plain-text response.
@@ -113,6 +128,35 @@ impl Server {
         // The accept loop holds one reference, and each connection another.
         while self.0.strong_count() > 1 && started.elapsed() < SHUTDOWN_TIMEOUT {
             thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// This is a unit test because integration tests listen on loopback.
+    #[test]
+    fn only_a_loopback_peer_is_local() {
+        for (peer, is_for_known_host, is_local) in [
+            ("127.0.0.1", true, true),
+            ("::1", true, true),
+            ("::ffff:127.0.0.1", true, true),
+            ("127.0.0.1", false, false),
+            ("192.0.2.7", true, false),
+            ("::ffff:192.0.2.7", true, false),
+            ("2001:db8::7", true, false),
+        ] {
+            let request = Request {
+                method: "GET".to_owned(),
+                target: "/status".to_owned(),
+                body: Vec::new(),
+                headers: HeaderMap::new(),
+                is_for_known_host,
+                peer: peer.parse().expect(peer),
+            };
+            assert_eq!(request.is_local(), is_local, "{peer}");
         }
     }
 }

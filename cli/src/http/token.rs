@@ -81,6 +81,7 @@ mod tests {
                     .into_iter()
                     .collect(),
                 is_for_known_host,
+                peer: [192, 0, 2, 7].into(),
             };
             assert_eq!(
                 Token("t".to_owned()).authorize(&request).is_ok(),

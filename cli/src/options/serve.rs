@@ -11,7 +11,7 @@ use crate::output::error::CliError;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Serve {
     /// Serve the status page, /status, /metrics, /live and /ready. A bare port listens on loopback only; with
-    /// '*:9464' anyone who can reach the port can read
+    /// '*:9464' anyone who can reach the port can read. The handler's errors are shown only on loopback, or with the token of --http-admin
     #[arg(long, value_name = "[IP:]PORT|off", default_value = "off", value_parser = address)]
     http: Switch<http::ListenAddress>,
 

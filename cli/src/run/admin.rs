@@ -34,7 +34,7 @@ pub(super) struct Admin {
 impl Admin {
     pub(super) fn respond(&self, request: &Request) -> Answer {
         if request.method != "POST" {
-            return self.engine.answer(&request.method, &request.target);
+            return self.read(request);
         }
         let authorized = match &self.token {
             Some(token) => token.authorize(request),
@@ -52,6 +52,21 @@ impl Admin {
                 self.rejections.log(&request.target, &error);
                 error
             }
+        }
+    }
+
+    /// Responds to a read. Error texts can quote records, so only an operator gets them.
+    fn read(&self, request: &Request) -> Answer {
+        let has_token = || {
+            self.token
+                .as_ref()
+                .is_some_and(|token| token.authorize(request).is_ok())
+        };
+        if request.is_local() || has_token() {
+            self.engine
+                .answer_with_errors(&request.method, &request.target)
+        } else {
+            self.engine.answer(&request.method, &request.target)
         }
     }
 

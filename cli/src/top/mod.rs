@@ -59,7 +59,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
 
-    /// File with the members' admin token, for the keys r, R, g and p
+    /// File with the members' admin token, for the keys r, R, g and p, and for the errors of members on other hosts
     #[arg(long, value_name = "TOKENFILE", conflicts_with = "group")]
     http_admin: Option<PathBuf>,
 

@@ -37,7 +37,7 @@ pub(super) fn url(text: &str) -> Result<Uri, String> {
 pub(super) struct Remote {
     /// The page's URL, without a trailing slash.
     pub(super) base: String,
-    authorization: String,
+    authorization: Option<String>,
     timeout: Duration,
     client: client::Client,
     runtime: Runtime,
@@ -55,7 +55,7 @@ impl Remote {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         Ok(Self {
             base: base.unwrap_or(page).to_owned(),
-            authorization: token.map(Token::authorization).unwrap_or_default(),
+            authorization: token.map(Token::authorization),
             timeout,
             client: client::client(url, ("SSL_CERT_FILE", None))?,
             runtime: runtime
@@ -73,7 +73,7 @@ impl Remote {
     /// Sends an admin request. Returns the member's response.
     pub(super) fn post(&self, path: &str) -> Result<String, String> {
         let request = Request::post(format!("{}{path}", self.base));
-        match self.send(request.header(AUTHORIZATION, &self.authorization)) {
+        match self.send(request) {
             Ok(body) => Ok(first_line(&body)),
             Err(error) => Err(format!("{}: {error}", self.base)),
         }
@@ -81,7 +81,10 @@ impl Remote {
 
     fn send(&self, request: Builder) -> Result<Bytes, String> {
         // The runtime is not driven between requests, so it would not notice that an idle connection was closed.
-        let request = request.header(hyper::header::CONNECTION, "close");
+        let mut request = request.header(hyper::header::CONNECTION, "close");
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
         let request = request
             .body(Full::default())
             .map_err(|error| error.to_string())?;

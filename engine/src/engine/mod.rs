@@ -43,7 +43,7 @@ use crate::member::{
     Inbound, InboxSender, Member, MemberParts, PauseTarget, RefreshSchedule, inbox,
 };
 use crate::status::health::Health;
-use crate::status::http::Answer;
+use crate::status::http::{Answer, ErrorTexts};
 use crate::status::intervention::{
     Action, BulkAction, Intervention, InterventionError, Reply, Request,
 };
@@ -177,7 +177,8 @@ impl Engine {
     }
 
     /// Responds to an HTTP request for `/live`, `/ready`, `/metrics`, `/status` or the page at `/`, for use in any
-    /// server. It is read-only and never blocks. `docs/monitoring.md` describes the responses.
+    /// server. It is read-only and never blocks. `docs/monitoring.md` describes the responses. The status hides
+    /// your handlers' errors, which can quote records: see [`answer_with_errors`](Self::answer_with_errors).
     ///
     /// ```no_run
     /// # fn serve(engine: &keyway::Engine) {
@@ -187,8 +188,19 @@ impl Engine {
     /// ```
     #[doc(alias("respond", "http"))]
     pub fn answer(&self, method: &str, path_and_query: &str) -> Answer {
+        self.shared_status.answer(
+            method,
+            path_and_query,
+            self.end.is_set(),
+            ErrorTexts::Hidden,
+        )
+    }
+
+    /// Responds like [`answer`](Self::answer), with your handlers' errors in the status. Use it for a client that may
+    /// see records, such as one that your server has authenticated.
+    pub fn answer_with_errors(&self, method: &str, path_and_query: &str) -> Answer {
         self.shared_status
-            .answer(method, path_and_query, self.end.is_set())
+            .answer(method, path_and_query, self.end.is_set(), ErrorTexts::Shown)
     }
 
     /// Returns one response for `/metrics` with the series of several engines. Each needs a

@@ -2,10 +2,12 @@
 
 mod json;
 mod page;
+mod redaction;
 pub(crate) mod runbook;
 #[cfg(feature = "serde")]
 mod serialize;
 
+pub(crate) use self::redaction::ErrorTexts;
 use crate::kafka::TopicPartition;
 use crate::status::health::{Health, NotReady};
 use crate::status::snapshot::{SharedStatus, Status};
@@ -65,7 +67,13 @@ impl Answer {
 }
 
 impl SharedStatus {
-    pub(crate) fn answer(&self, method: &str, target: &str, has_ended: bool) -> Answer {
+    pub(crate) fn answer(
+        &self,
+        method: &str,
+        target: &str,
+        has_ended: bool,
+        errors: ErrorTexts,
+    ) -> Answer {
         if !["GET", "HEAD"]
             .iter()
             .any(|known| known.eq_ignore_ascii_case(method))
@@ -105,6 +113,10 @@ impl SharedStatus {
                 .transpose()
             {
                 Ok(detailed) => {
+                    let status = match errors {
+                        ErrorTexts::Shown => status,
+                        ErrorTexts::Hidden => redaction::redacted(&status).into(),
+                    };
                     Answer::json(json::status(&status, &health, detailed.as_ref()).to_string())
                 }
                 Err(rejection) => rejection,

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use keyway::Answer;
+use keyway::{Answer, Circuit, KeySelector, Outcome, Record, Tenants};
 use serde_json::{Value, json};
 
 use super::status_helpers::{MINUTE, assert_json_contains, feed, json_of, scripted_builder};
-use super::world::{SECOND, engine};
+use super::world::{SECOND, base_builder, engine};
 
 #[test]
 fn probes_track_member_lifecycle() {
@@ -138,4 +138,40 @@ fn documented_example_matches_status_fields() {
         field_paths(&json_of(&mut engine, "/status"), ""),
         field_paths(&example, "")
     );
+}
+
+#[test]
+fn handler_errors_are_hidden_by_default() {
+    const CARD: &str = "4000-1111";
+    let outcomes: [fn() -> Outcome; 4] = [
+        || Outcome::Failed(CARD.into()),
+        || Outcome::GiveUp(CARD.into()),
+        || Outcome::Unavailable(CARD.into()),
+        || Outcome::Overloaded(None, CARD.into()),
+    ];
+    for outcome in outcomes {
+        for has_tenants in [false, true] {
+            let mut builder = base_builder().circuit(Circuit::default());
+            if has_tenants {
+                builder = builder.tenants(Tenants::by(KeySelector::KeyPrefix("/".into())));
+            }
+            let mut engine = engine(builder.handler(move |_: &Record| outcome()));
+            for key in 0..40 {
+                feed(&mut engine, &[(&format!("a/{key}"), "")]);
+            }
+            let mut is_shown = false;
+            for _ in 0..4 {
+                engine.advance(4 * SECOND);
+                is_shown |= engine
+                    .answer_with_errors("GET", "/status")
+                    .body
+                    .contains(CARD);
+                for path in ["/status", "/metrics", "/ready?strict", "/live"] {
+                    let body = engine.answer("GET", path).body;
+                    assert!(!body.contains(CARD), "{path}: {body}");
+                }
+            }
+            assert!(is_shown, "{:?}", outcome());
+        }
+    }
 }

@@ -50,7 +50,7 @@ pub(crate) fn record(offset: i64) -> RecordId {
 }
 
 pub(crate) fn json_of(engine: &mut TestEngine, path: &str) -> Value {
-    let body = engine.answer("GET", path).body;
+    let body = engine.answer_with_errors("GET", path).body;
     serde_json::from_str(&body).expect(&body)
 }
 

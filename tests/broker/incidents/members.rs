@@ -41,7 +41,7 @@ fn feed(engine: &mut TestEngine, keys: impl IntoIterator<Item = impl ToString>, 
 }
 
 fn status(engine: &mut TestEngine) -> Value {
-    serde_json::from_str(&engine.answer("GET", "/status").body).expect("JSON")
+    serde_json::from_str(&engine.answer_with_errors("GET", "/status").body).expect("JSON")
 }
 
 #[track_caller]

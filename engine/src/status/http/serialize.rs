@@ -8,7 +8,7 @@ use crate::api::errors::stop::Report;
 use crate::status::health::{Health, Stuck};
 use crate::status::snapshot::Status;
 
-/// Writes the JSON of `/status`, with the health at the time of the snapshot. Pass `&*engine.status()`. Needs the feature
+/// Writes the JSON of `/status`, with all error texts, and the health at the time of the snapshot. Pass `&*engine.status()`. Needs the feature
 /// `serde`.
 impl Serialize for Status {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -8,7 +8,7 @@ use crate::api::hooks::{Receipt, Sender};
 use crate::api::output::Output;
 use crate::kafka::TopicPartition;
 use crate::member::{Inbound, PauseTarget};
-use crate::status::http::Answer;
+use crate::status::http::{Answer, ErrorTexts};
 use crate::status::intervention::{
     Action, BulkAction, Intervention, InterventionError, Reply, Request,
 };
@@ -27,9 +27,18 @@ impl TestEngine {
 
     /// Responds to an HTTP request, as [`Engine::answer`](crate::Engine::answer) does.
     pub fn answer(&mut self, method: &str, path_and_query: &str) -> Answer {
+        self.respond(method, path_and_query, ErrorTexts::Hidden)
+    }
+
+    /// Responds to an HTTP request, as [`Engine::answer_with_errors`](crate::Engine::answer_with_errors) does.
+    pub fn answer_with_errors(&mut self, method: &str, path_and_query: &str) -> Answer {
+        self.respond(method, path_and_query, ErrorTexts::Shown)
+    }
+
+    fn respond(&mut self, method: &str, target: &str, errors: ErrorTexts) -> Answer {
         self.status();
         self.shared_status
-            .answer(method, path_and_query, self.exit_result.is_some())
+            .answer(method, target, self.exit_result.is_some(), errors)
     }
 
     /// Gives up on a failing record. Its key continues with the next [`run`](Self::run).
