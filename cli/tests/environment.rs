@@ -1,7 +1,5 @@
 //! Environment variables: alternative spellings, unknown names and empty values.
 
-use std::process::Command;
-
 use serde_json::Value;
 
 use crate::common::{Run, keyway, run_json, temp_file, unresponsive_port};
@@ -218,29 +216,50 @@ fn values_are_trimmed() {
     );
 }
 
-/// Returns the variables of an `exec:` child whose command begins with `prefix`.
-fn child_environment(command: &mut Command, prefix: &str) -> String {
-    let seen = temp_file("");
-    let path = seen.path().display();
+#[test]
+fn children_get_no_secret() {
+    let (seen, password) = (temp_file(""), temp_file("x"));
+    let (folder, name) = password.path().to_str().unwrap().rsplit_once('/').unwrap();
+    let file = temp_file(format!(
+        "[handler]\nheaders = ['Authorization: ${{TOKEN}}', 'X-Key: {{env:API_KEY}} ${{HOME}}']\n\
+         [kafka]\n'ssl.key.password' = '${{KEY_PASSWORD}}'\n'sasl.username' = '${{ACCOUNT}}'\n\
+         'sasl.password' = {{ file = '${{SECRETS}}/{name}' }}"
+    ));
+    let secrets = [
+        "KEYWAY_X_SASL_PASSWORD",
+        // These two are overridden.
+        "KEYWAY_KAFKA_SASL_PASSWORD",
+        "KEYWAY_DEFAULT_X_SASL_PASSWORD",
+        "KEY_PASSWORD",
+        "TOKEN",
+        "API_KEY",
+    ];
+    let kept = [
+        ("ACCOUNT", "ann"),
+        ("SECRETS", folder),
+        ("HOME", folder),
+        ("KEYWAY_X_CLIENT_ID", "me"),
+        ("DATABASE_PASSWORD", "own"),
+    ];
+    let mut command = keyway("");
+    command
+        .envs(secrets.map(|name| (name, "hunter2")))
+        .envs(kept)
+        .env("KEYWAY_FILE", file.path());
     let handler = exec_child::handler(&format!(
-        "{prefix} env > {path}; {}",
+        "env > {}; {}",
+        seen.path().display(),
         exec_child::COMPLETE_ALL
     ));
-    let arguments = "--generate 1,1,1 --records 1";
-    Run::from_command(command, &["--handler", &handler], arguments).success();
-    std::fs::read_to_string(seen.path()).unwrap()
-}
-
-#[test]
-fn children_inherit_password_unless_avoided() {
-    const NAME: &str = "KEYWAY_X_SASL_PASSWORD";
-    let with_variable = |prefix| child_environment(keyway("").env(NAME, "hunter2"), prefix);
-    assert!(with_variable("").contains(&format!("{NAME}=hunter2")));
-    assert!(!with_variable(&format!("env -u {NAME}")).contains("hunter2"));
-
-    let password = temp_file("hunter2");
-    let path = password.path().display();
-    let file = temp_file(format!("[kafka]\n'sasl.password' = {{ file = '{path}' }}"));
-    let variables = child_environment(keyway("").env("KEYWAY_FILE", file.path()), "");
-    assert!(variables.contains("KEYWAY_FILE=") && !variables.contains("hunter2"));
+    Run::from_command(
+        &mut command,
+        &["--handler", &handler],
+        "--generate 1,1,1 --records 1",
+    )
+    .success();
+    let variables = std::fs::read_to_string(seen.path()).unwrap();
+    assert_eq!(variables.lines().find(|it| it.contains("hunter2")), None);
+    for (name, value) in kept {
+        assert!(variables.contains(&format!("{name}={value}\n")), "{name}");
+    }
 }

@@ -13,6 +13,7 @@ use super::Settings;
 use super::decoded_memory::{DecodedMemory, Reserved};
 use super::http::{HeaderPattern, HeaderTemplate};
 use super::key_schemas::KeySchemas;
+use crate::login::secret_variables;
 use crate::output::log;
 
 // Not a doc comment: clap would use it as the command's help.
@@ -132,6 +133,11 @@ impl Requests {
             [word] if word.eq_ignore_ascii_case("none") => Some(Vec::new()),
             _ => Some(names),
         };
+        options
+            .header
+            .iter()
+            .flat_map(HeaderTemplate::variables)
+            .for_each(secret_variables::add);
         let given = options
             .header
             .iter()

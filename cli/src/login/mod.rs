@@ -11,6 +11,7 @@
 mod oidc;
 mod provider;
 mod rotation;
+pub(crate) mod secret_variables;
 mod source;
 mod token;
 

@@ -6,9 +6,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
-use tokio::process::Command;
 
 use super::oidc::Endpoint;
+use super::secret_variables;
 use crate::parse::text_file;
 
 /// The max size of a token with the JSON around it. Brokers accept 512 KiB by default.
@@ -53,8 +53,7 @@ impl Source {
 
 /// Returns a command's stdout. Its stderr is discarded, since tools and `set -x` print credentials there.
 async fn run(command: &str) -> Result<Vec<u8>, String> {
-    let mut child = Command::new("sh")
-        .args(["-c", command])
+    let mut child = secret_variables::shell(command)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())

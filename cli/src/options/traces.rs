@@ -29,6 +29,7 @@ mod exported {
     use tracing_subscriber::Layer;
 
     use super::{Builder, CliError, Instant, SpanLayer, Traces};
+    use crate::login::secret_variables;
 
     /// How long to wait for the collector at shutdown. A healthy one accepts a full queue within a second.
     const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +41,11 @@ mod exported {
     impl Traces {
         /// Returns the layer that exports spans.
         pub(crate) fn layer() -> Option<SpanLayer> {
-            Some(EXPORTER.as_ref().ok()?.as_ref()?.layer().boxed())
+            let exporter = EXPORTER.as_ref().ok()?.as_ref()?;
+            for signal in ["", "TRACES_", "METRICS_"] {
+                secret_variables::add(&format!("OTEL_EXPORTER_OTLP_{signal}HEADERS"));
+            }
+            Some(exporter.layer().boxed())
         }
 
         /// Turns on tracing if spans are exported.

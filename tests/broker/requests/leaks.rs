@@ -1,7 +1,9 @@
 //! With default settings, the command shows no record and no secret to others.
 
 use std::fs;
+use std::path::Path;
 
+use keyway_tests::command::{Running, keyway};
 use keyway_tests::exec_child;
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
@@ -61,4 +63,37 @@ fn errors_are_served_only_to_operators() {
     }
     assert!(from_other_host("/status", "another").contains("see this member's log"));
     assert!(from_other_host("/status", TOKEN).contains(CARD));
+}
+
+/// Runs the command to completion, after the shell code `setup`.
+fn run_after(setup: &str, arguments: &[&str]) {
+    let script = format!(r#"{setup}; exec "$@""#);
+    let shell = [
+        "-c",
+        &script,
+        "sh",
+        keyway().to_str().expect("a UTF-8 path"),
+    ];
+    let process = Running::program(Path::new("sh"), &[&shell, arguments].concat());
+    assert!(process.join(WAIT_TIMEOUT).success());
+}
+
+#[test]
+fn child_gets_no_kafka_password() {
+    let world = World::new(1);
+    world.fill(1, 1);
+    let seen = tempfile::NamedTempFile::new().expect("a temporary file");
+    let child = exec_child::handler(&format!(
+        "env > {}; {}",
+        seen.path().display(),
+        exec_child::COMPLETE_ALL
+    ));
+    let setup = "export KEYWAY_X_SASL_PASSWORD=hunter2 DATABASE=orders";
+    run_after(
+        setup,
+        &member(&world, &["--handler", &child, "--records=1"]),
+    );
+    let variables = fs::read_to_string(&seen).expect("the path exists");
+    assert!(variables.contains("DATABASE=orders"));
+    assert!(!variables.contains("hunter2"));
 }

@@ -13,11 +13,12 @@ use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitIdStatus, kill_process_group, waitid,
 };
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::process::{Child, ChildStdin, ChildStdout};
 
 use super::audit::Audit;
 use super::balancer::Health;
 use crate::handlers::exhaustion::Exhaustion;
+use crate::login::secret_variables;
 use crate::output::stderr::PIPE_BYTES;
 
 /// Max size of a response including its newline: enough for outputs of librdkafka's max message size, as text.
@@ -105,8 +106,7 @@ impl ChildProcess {
     pub(super) fn start(command: &str, stderr: Stdio) -> io::Result<Self> {
         // The child gets a process group of its own. Otherwise ^C in a terminal would reach it before the engine has
         // drained.
-        let mut child = Command::new("sh")
-            .args(["-c", command])
+        let mut child = secret_variables::shell(command)
             .envs(default_locale())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

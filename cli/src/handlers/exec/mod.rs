@@ -35,6 +35,7 @@ use super::exhaustion::Exhaustion;
 use super::record_map::RecordId;
 use super::request::Requests;
 use super::{Concurrency, External, OnSuccess, Settings, json, tombstones};
+use crate::login::secret_variables;
 use crate::output::error::FatalError;
 use crate::output::stderr::Relay;
 use balancer::{Balancer, Throttle};
@@ -105,12 +106,19 @@ impl LiveChildren {
 
 impl ChildPool {
     pub(super) fn new(command: &str, settings: &Settings<'_>) -> Self {
+        let requests = Requests::new(settings);
+        let withheld = secret_variables::names();
+        if !withheld.is_empty() {
+            tracing::info!(
+                "exec: children don't get the variables {withheld:?}, which may hold Keyway's secrets"
+            );
+        }
         Self {
             command: command.to_owned(),
             timeout: settings.handler_timeout,
             on_success: OnSuccess::new(settings),
             quote_responses: settings.quote_responses,
-            requests: Requests::new(settings),
+            requests,
             is_batch: settings.batch.is_some(),
             free_slots: Mutex::default(),
             balancer: Mutex::default(),

@@ -63,6 +63,14 @@ impl HeaderTemplate {
         &self.name
     }
 
+    /// Returns the names in `{env:NAME}`.
+    pub(in crate::handlers) fn variables(&self) -> impl Iterator<Item = &str> {
+        self.parts.iter().filter_map(|part| match part {
+            Part::Variable(name) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
     /// Returns the value, if this is the header `Content-Type`.
     pub(in crate::handlers) fn content_type(&self) -> Option<HeaderValue> {
         (self.name == CONTENT_TYPE).then(|| self.value().ok())?

@@ -20,7 +20,8 @@ use keyway::rdkafka::types::RDKafkaConfRes;
 
 use super::command_line::OptionDefinitions;
 use super::layer::{Layer, Setting, Source};
-use super::tables;
+use super::{secrets, tables};
+use crate::login::secret_variables;
 use crate::properties::trimmed;
 
 /// The prefix of variables that override the file.
@@ -108,6 +109,9 @@ impl Variables {
             self.empty.insert(name.to_owned(), source.to_string());
             return None;
         }
+        if target.is_secret(&value.to_string_lossy()) {
+            secret_variables::add(&source.to_string());
+        }
         let setting = |prefix: &str| {
             let value = OsString::from_iter([prefix.into(), value]);
             Setting::new([value], source)
@@ -156,6 +160,14 @@ impl Variables {
 }
 
 impl VariableTarget {
+    fn is_secret(&self, value: &str) -> bool {
+        match self {
+            Self::Option(name, prefix) => secrets::is_in_option(name, &format!("{prefix}{value}")),
+            Self::Property(name) => secrets::is_in_property(name, value),
+            Self::RetryPart(_) => false,
+        }
+    }
+
     /// Returns the setting for a variable that is named after an option, or is of the form `x-PROPERTY`.
     fn direct(definitions: &OptionDefinitions, name: &str) -> Option<Self> {
         if let Some(name) = name.strip_prefix("x-") {

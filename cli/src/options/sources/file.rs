@@ -13,7 +13,8 @@ use toml::de::{DeTable, DeValue};
 use super::command_line::{FILE, OptionDefinitions};
 use super::layer::{Layer, Setting, Source};
 use super::tables::{self, KAFKA, RETRY};
-use super::variables;
+use super::{secrets, variables};
+use crate::login::secret_variables;
 use crate::parse::text_file;
 use crate::properties::trimmed;
 
@@ -106,7 +107,18 @@ impl Reader<'_> {
                 let text = text.map_err(|error| format!("{path} {error}"))?;
                 (vec![text], Some(PathBuf::from(path)))
             }
-            None => (value_strings(value, interpolated)?, None),
+            None => {
+                let mut variables = BTreeSet::new();
+                let texts = value_strings(value, &mut variables)?;
+                if is_secret(name, &texts.join(","), self.definitions) {
+                    variables
+                        .iter()
+                        .map(String::as_str)
+                        .for_each(secret_variables::add);
+                }
+                interpolated.extend(variables);
+                (texts, None)
+            }
         };
         let values = texts.iter().map(|text| trimmed(name, text));
         Ok(Setting {
@@ -116,7 +128,7 @@ impl Reader<'_> {
     }
 
     fn set(&mut self, written: &str, setting: Setting) -> Result<(), String> {
-        let name = written.to_ascii_lowercase().replace('_', "-");
+        let name = normalized(written);
         let before = if let Some(property) = name.strip_prefix(KAFKA) {
             // Reject option names under [kafka]: an option appended to the file ends up in the last table by mistake.
             if self.definitions.find(property).is_some() {
@@ -176,6 +188,21 @@ impl Reader<'_> {
         };
         format!("unknown name; {advice}")
     }
+}
+
+fn normalized(key: &str) -> String {
+    key.to_ascii_lowercase().replace('_', "-")
+}
+
+/// Returns true if the value of this key may hold a secret.
+fn is_secret(key: &str, value: &str, definitions: &OptionDefinitions) -> bool {
+    let name = normalized(key);
+    if let Some(property) = name.strip_prefix(KAFKA) {
+        return secrets::is_in_property(property, value);
+    }
+    let (option, prefix) = tables::option(&name).unwrap_or((&name, ""));
+    let option = definitions.find(option);
+    option.is_some_and(|(option, _)| secrets::is_in_option(option, &format!("{prefix}{value}")))
 }
 
 /// Returns the path in `{ file = "PATH" }`.

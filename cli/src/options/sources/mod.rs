@@ -15,6 +15,7 @@ mod file;
 pub(crate) mod layer;
 mod omissions;
 mod resolved;
+mod secrets;
 mod service;
 mod tables;
 mod variables;
