@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Seek, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -65,10 +66,16 @@ struct PartitionLine<'a> {
 }
 
 impl EventLog {
-    /// Opens the file for appending, and creates it if it does not exist.
+    /// Opens the file for appending, and creates it for its owner alone if it does not exist.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
-            file: Mutex::new(OpenOptions::new().create(true).append(true).open(path)?),
+            file: Mutex::new(
+                OpenOptions::new()
+                    .create(true)
+                    .append(true)
+                    .mode(0o600)
+                    .open(path)?,
+            ),
             member: member(),
             escape: |line| Cow::Borrowed(line),
             fatal_error: FatalError::default(),

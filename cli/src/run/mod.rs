@@ -10,6 +10,7 @@ mod admin;
 mod events;
 mod log_lines;
 mod observer;
+mod private_file;
 mod record_file;
 mod rejections;
 mod resumed;
@@ -207,5 +208,9 @@ fn open_output_files(
         let record_file = RecordFile::open(path).map(Arc::new);
         record_file.map_err(|error| CliError::BadInput(error.of(path)))
     });
-    Ok((events.transpose()?, record_file.transpose()?))
+    let files = (events.transpose()?, record_file.transpose()?);
+    for path in args.events.iter().chain(&args.record) {
+        private_file::restrict(path)?;
+    }
+    Ok(files)
 }

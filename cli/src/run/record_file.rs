@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -71,13 +71,14 @@ struct State {
 }
 
 impl RecordFile {
-    /// Opens the file for appending and checks or repairs its contents. Creates it if it does not exist.
+    /// Opens the file for appending and checks or repairs its contents. Creates it for its owner alone if it does not exist.
     pub(super) fn open(path: &Path) -> Result<Self, OpenError> {
         let mut options = OpenOptions::new();
         let file = options
             .create(true)
             .read(true)
             .append(true)
+            .mode(0o600)
             .open(path)
             .map_err(OpenError::Io)?;
         if !file.metadata().map_err(OpenError::Io)?.is_file() {

@@ -1,6 +1,7 @@
 //! With default settings, the command shows no record and no secret to others.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use keyway_tests::command::{Running, keyway};
@@ -96,4 +97,37 @@ fn child_gets_no_kafka_password() {
     let variables = fs::read_to_string(&seen).expect("the path exists");
     assert!(variables.contains("DATABASE=orders"));
     assert!(!variables.contains("hunter2"));
+}
+
+#[test]
+fn files_are_private() {
+    for (existing, expected) in [(None, 0o600), (Some(0o644), 0o600), (Some(0o640), 0o640)] {
+        let world = World::new(1);
+        world.fill(1, 1);
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let files = ["records", "events"].map(|name| folder.path().join(name));
+        let [records, events] = files.each_ref().map(|path| {
+            if let Some(mode) = existing {
+                fs::write(path, "").expect("the folder is writable");
+                fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("our file");
+            }
+            path.to_str().expect("a UTF-8 path")
+        });
+        let options = [
+            "--handler=noop",
+            "--records=1",
+            "--record",
+            records,
+            "--events",
+            events,
+        ];
+        run_after("umask 022", &member(&world, &options));
+        for path in &files {
+            let mode = fs::metadata(path)
+                .expect("the path exists")
+                .permissions()
+                .mode();
+            assert_eq!(mode & 0o777, expected, "{existing:?}: {}", path.display());
+        }
+    }
 }
