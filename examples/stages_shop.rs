@@ -75,7 +75,9 @@ fn add(total: Total, order: Message<String, Cart>) -> Step<Total> {
 }
 
 pub(crate) fn application(name: &str) -> Application {
-    let carts = Stage::named("carts").fold_with_wakes(CLICKS, CART, click, remind);
+    let carts = Stage::named("carts")
+        .fold_with_wakes(CLICKS, CART, click, remind)
+        .owns_source(CLICKS);
     Application::named(name)
         .stage(carts.sink(ORDERS).sink(REMINDERS))
         .stage(Stage::named("totals").fold(ORDERS, TOTAL, add).sink(TOTALS))

@@ -190,6 +190,13 @@ impl Application {
                     ));
                 }
                 Logic::Ticks { .. } => source,
+                Logic::Fold { logic, .. }
+                    if logic.has_wake_handler() && !stage.owned_sources.contains(source) =>
+                {
+                    return Err(format!(
+                        "the fold writes its wakes to `{source}`, where other consumers would take them for tombstones. If only stages and Keyway 0.2 or later read that topic, declare it with `Stage::owns_source`. Otherwise let a stage forward it to a topic of your own, and fold that"
+                    ));
+                }
                 Logic::Fold { changelog, .. } => changelog,
             };
             if !written.insert(self.topic(own)) {

@@ -31,6 +31,8 @@ pub struct Stage {
     pub(crate) name: String,
     pub(crate) sources: Vec<(&'static str, Logic)>,
     pub(crate) sinks: Vec<&'static str>,
+    /// The sources to which the stage may write wakes.
+    pub(crate) owned_sources: Vec<&'static str>,
     pub(crate) commit_interval: Duration,
     pub(crate) order: Order,
     /// The sinks that have their own partitioner.
@@ -68,6 +70,7 @@ impl Stage {
             name: name.into(),
             sources: Vec::new(),
             sinks: Vec::new(),
+            owned_sources: Vec::new(),
             commit_interval: COMMIT_INTERVAL,
             order: Order::Partition,
             partitioners: Vec::new(),
@@ -106,8 +109,7 @@ impl Stage {
     /// [`Step::wake_at`](crate::Step::wake_at) is reached.
     ///
     /// A wake is a record that the stage writes to `source`, with a null value and the header
-    /// [`WAKE_HEADER`](crate::WAKE_HEADER). Other stages skip it. Other consumers of the topic must do the same,
-    /// as with [`Builder::skip_wakes`].
+    /// [`WAKE_HEADER`](crate::WAKE_HEADER). So the stage starts only with [`owns_source`](Self::owns_source).
     #[doc(alias = "timers")]
     pub fn fold_with_wakes<K, V, C, R, W>(
         self,
@@ -125,6 +127,16 @@ impl Stage {
     {
         let woken = move |state, wake| woken(state, wake).into_step();
         self.add_fold(source, state, step, Some(Box::new(woken)))
+    }
+
+    /// Declares that `source` is yours, so that [`fold_with_wakes`](Self::fold_with_wakes) may write wakes to it.
+    ///
+    /// Stages and Keyway engines [skip wakes](Builder::skip_wakes). Any other consumer takes them for tombstones, unless it
+    /// checks for [`WAKE_HEADER`](crate::WAKE_HEADER). If the topic has such readers, let a stage
+    /// [forward](Topic::forward) it to a topic of your own, and fold that.
+    pub fn owns_source<K: Codec, V: Codec>(mut self, source: Topic<K, V>) -> Self {
+        self.owned_sources.push(source.name);
+        self
     }
 
     fn add_fold<K: Codec, V: Codec, C: Codec<Output: Default>, R: IntoStep<C::Output>>(

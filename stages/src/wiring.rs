@@ -7,8 +7,8 @@
 use std::sync::{Arc, OnceLock};
 
 use keyway::for_stages::{
-    Sequencing, UpstreamGroup, declare_fold, handle_wakes, honour_key_offsets, sequence,
-    set_partitioner, without_lineage,
+    Sequencing, UpstreamGroup, declare_fold, honour_key_offsets, sequence, set_partitioner,
+    without_lineage,
 };
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
@@ -134,7 +134,7 @@ impl Wiring {
             ),
         };
         if self.folds().any(Fold::has_wake_handler) {
-            builder = handle_wakes(builder);
+            builder = builder.skip_wakes(false);
         }
         for (source, changelog, _) in stage.folds() {
             builder = declare_fold(

@@ -72,8 +72,9 @@ pub(crate) struct Args {
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::parse::switch)]
     pub(crate) defer_keys: Option<bool>,
 
-    /// Ignore the timer records that a Keyway stage writes to its source topic
-    #[arg(long)]
+    /// Ignore the timer records that a Keyway stage writes to its source topic, which look like tombstones. Set it to
+    /// false for an exact copy of the topic
+    #[arg(long, value_name = "true|false", action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_parser = crate::parse::switch)]
     pub(crate) skip_wakes: bool,
 
     /// Rate limit for reading the backlog of deferred keys [default: 16MiB/s, or twice the group consumer's rate if

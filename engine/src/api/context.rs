@@ -134,7 +134,6 @@ pub(crate) struct Shared {
     /// status shows.
     keeps_long_errors: bool,
     logs_keys: bool,
-    handles_wakes: bool,
     lineage_writer: Option<LineageWriter>,
     tracer: Option<Arc<Tracer>>,
     /// True if outputs wait for a transaction.
@@ -164,7 +163,6 @@ impl Shared {
             clock,
             keeps_long_errors: false,
             logs_keys: false,
-            handles_wakes: false,
             lineage_writer: None,
             tracer: None,
             stages_outputs: false,
@@ -204,18 +202,6 @@ impl Shared {
     /// Sets whether log lines include record keys.
     pub(crate) fn logging_keys(self, logs_keys: bool) -> Self {
         Self { logs_keys, ..self }
-    }
-
-    /// Sets whether the handler expects the timer records of stages.
-    pub(crate) fn handling_wakes(self, handles_wakes: bool) -> Self {
-        Self {
-            handles_wakes,
-            ..self
-        }
-    }
-
-    pub(crate) fn handles_wakes(&self) -> bool {
-        self.handles_wakes
     }
 
     /// Sets whether outputs and dead letters get a lineage.

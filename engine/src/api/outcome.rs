@@ -83,6 +83,7 @@ impl Reason {
         self.is_unavailable
     }
 
+    #[cfg(feature = "serde")]
     pub(crate) fn append(&mut self, more: impl fmt::Display) {
         self.text = format!("{}{more}", self.text).into();
     }

@@ -140,11 +140,6 @@ impl Record {
         super::wake::wake_time(self.message.native())
     }
 
-    /// Returns true for a wake that the handler does not know about.
-    pub(crate) fn is_unexpected_wake(&self) -> bool {
-        !self.shared.handles_wakes() && self.wake_time().is_some()
-    }
-
     /// Returns true if a log line about the record is within the log rate limit, and so is not demoted to DEBUG.
     pub(crate) fn should_log(&self, line: LineKind, latest: &str) -> bool {
         let now = self.shared.clock().now();

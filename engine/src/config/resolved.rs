@@ -173,8 +173,6 @@ pub(crate) struct Settings {
     pub(crate) sequencing: Option<Sequencing>,
     pub(crate) skips_wakes: bool,
     pub(crate) filter: RecordFilter,
-    /// True if the handler is that of a stage with wakes.
-    pub(crate) handles_wakes: bool,
     pub(crate) partitioners: Partitioners,
     pub(crate) tracer: Option<Arc<Tracer>>,
     pub(crate) token_provider: Option<TokenProvider>,
@@ -233,7 +231,6 @@ impl Settings {
             .in_group(self.client.client.get("group.id").unwrap_or_default())
             .keeping_long_errors(self.has_dead_letters())
             .logging_keys(self.log_keys)
-            .handling_wakes(self.handles_wakes)
             .writing_lineage(
                 self.causal
                     .as_ref()

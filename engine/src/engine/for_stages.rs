@@ -63,12 +63,6 @@ pub fn without_lineage(mut builder: Builder) -> Builder {
     builder
 }
 
-/// Declares that the handler processes wake records, so that their failures are its own.
-pub fn handle_wakes(mut builder: Builder) -> Builder {
-    builder.handles_wakes = true;
-    builder.skip_wakes(false)
-}
-
 /// Sets the property `partitioner` for the transactional outputs to one topic.
 pub fn set_partitioner(mut builder: Builder, topic: &str, partitioner: &'static str) -> Builder {
     builder.partitioners.insert(topic.into(), partitioner);

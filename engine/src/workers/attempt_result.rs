@@ -14,7 +14,6 @@ use crate::api::outcome::{Outcome, Reason};
 use crate::api::output::{self, Output, PackedOutputs, STAGED_RECORD_BYTES};
 use crate::api::record::{Message, Record};
 use crate::api::trace::{OpenSpan, Traced};
-use crate::api::wake::SKIP_WAKES_HINT;
 use crate::base::error_text::logged_error;
 use crate::base::log_limit::{LineKind, log};
 use crate::base::panics::{caught, guarded};
@@ -125,7 +124,6 @@ impl AttemptResult {
             return (TaskResult::new(at, verdict), shared);
         }
         let mut result = self.stop_if_output_loop(&record);
-        result.explain_wake(&record);
         match is_traced.then(|| record.replace_spans(None)).flatten() {
             Some(Traced::Attempt(attempt)) => {
                 result.log_and_notify_in_span(&attempt, observer, &record);
@@ -134,19 +132,6 @@ impl AttemptResult {
         }
         let (payload, shared) = record.into_parts();
         (result.into_result(at, payload, &shared), shared)
-    }
-
-    /// Names the setting that helps, if the handler has failed on a stage's timer record.
-    fn explain_wake(&mut self, record: &Record) {
-        if let Outcome::Failed(reason)
-        | Outcome::RetryAfter(_, reason)
-        | Outcome::GiveUp(reason)
-        | Outcome::DeadLetter(reason)
-        | Outcome::Stop(reason) = &mut self.outcome
-            && record.is_unexpected_wake()
-        {
-            reason.append(format_args!(" ({SKIP_WAKES_HINT})"));
-        }
     }
 
     /// Stops the engine instead of sending outputs that this group would consume again in an infinite loop.

@@ -113,7 +113,7 @@ fn stuck_key_stalls_its_partition_if_off() {
 #[test]
 fn catch_up_read_skips_wakes() {
     let service = Service::default();
-    let mut engine = service.stuck(|builder| builder.skip_wakes(true));
+    let mut engine = service.stuck(|builder| builder);
     engine.feed_record(
         TestRecord::new("t", 0)
             .key("bad")

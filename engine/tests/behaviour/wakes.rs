@@ -1,66 +1,37 @@
 //! An engine that reads a topic to which a stage writes its timer records.
 
-use keyway::testing::{AttemptOutcome, TestEngine, TestRecord};
-use keyway::{ClientConfig, Keyway, Outcome, Record};
+use keyway::testing::{TestEngine, TestRecord};
+use keyway::{Builder, ClientConfig, Keyway, Outcome, Record};
 
-/// Runs a wake, a tombstone and a record with a value, through a handler that fails on null values. Returns the errors
-/// and the engine.
-fn run(skips_wakes: bool, failure: fn() -> Outcome) -> (Vec<String>, TestEngine) {
-    let handler = move |record: &Record| match record.value() {
-        Some(_) => Outcome::Done,
-        None => failure(),
-    };
+/// Returns the offsets that reach the handler, after all are committed.
+fn handled(configure: fn(Builder) -> Builder) -> Vec<i64> {
     let builder = Keyway::builder(ClientConfig::new())
         .group("g")
-        .topics(["t"])
-        .skip_wakes(skips_wakes)
-        .handler(handler);
+        .topics(["t"]);
+    let builder = configure(builder).handler(|_: &Record| Outcome::Done);
     let mut engine = TestEngine::new(builder).expect("a valid configuration");
-    engine.feed_record(
-        TestRecord::new("t", 0)
-            .key("a")
-            .value("x")
-            .header("keyway.wake", "17"),
-    );
-    engine.feed_record(TestRecord::new("t", 0).key("a").header("keyway.wake", "17"));
-    engine
-        .feed_record(TestRecord::new("t", 1).key("b"))
-        .commit();
-    let errors = engine
-        .outcomes()
-        .into_iter()
-        .filter_map(|(_, outcome)| match outcome {
-            AttemptOutcome::Failed(error) => Some(error),
-            _ => None,
-        });
-    let mut errors = Vec::from_iter(errors);
-    errors.sort();
-    (errors, engine)
-}
-
-fn give_up() -> Outcome {
-    Outcome::GiveUp("no value".into())
+    let tombstone = || TestRecord::new("t", 0).key("a");
+    let wake = || tombstone().header("keyway.wake", "17");
+    let dead_letter = wake().header("keyway.dlq.topic", "source");
+    let replay = wake().header("keyway.dlq.replays", "1");
+    for record in [wake().value("x"), wake(), tombstone(), dead_letter, replay] {
+        engine.feed_record(record);
+    }
+    let committed = engine.commit().committed("t", 0);
+    assert_eq!(committed.map(|commit| commit.offset), Some(5));
+    let outcomes = engine.outcomes().into_iter();
+    outcomes.map(|(id, _)| id.offset).collect()
 }
 
 #[test]
-fn retry_of_a_wake_names_the_setting() {
-    let (errors, _) = run(false, || Outcome::Retry { after: None });
-    assert!(errors[1].contains("set `skip_wakes`"), "{errors:?}");
+fn only_wakes_are_skipped() {
+    assert_eq!(handled(|builder| builder), [0, 2, 3]);
 }
 
 #[test]
-fn failure_of_a_wake_names_the_setting() {
-    let (errors, _) = run(false, give_up);
-    assert_eq!((errors.len(), &*errors[0]), (2, "no value"));
-    assert!(errors[1].contains("set `skip_wakes`"), "{errors:?}");
-}
-
-#[test]
-fn skipped_wake_is_committed_without_a_call() {
-    let (errors, engine) = run(true, give_up);
-    assert_eq!(errors, ["no value"]);
+fn wakes_are_delivered_on_request() {
     assert_eq!(
-        engine.committed("t", 0).map(|commit| commit.offset),
-        Some(2)
+        handled(|builder| builder.skip_wakes(false)),
+        [0, 1, 2, 3, 4]
     );
 }

@@ -1,12 +1,13 @@
 //! Invalid declarations, and topic name mapping.
 
-use keyway_stages::{Application, ClientConfig, Fault, Stage, State, Utf8};
+use keyway_stages::{Application, ClientConfig, Fault, Stage, State, Step, Utf8};
 
 use crate::words::*;
 
 #[test]
 fn invalid_declarations_fail_offline() {
     let other = || Stage::named("other");
+    let waking = || other().fold_with_wakes(WORDS, STATE, join, |_, _| Step::clear());
     for (application, words) in [
         (Application::named("test"), "no stage to run"),
         (
@@ -45,6 +46,11 @@ fn invalid_declarations_fail_offline() {
         (
             application_of(other().ticks("ticks", SECOND / 100, |_| ())),
             "at least 100ms",
+        ),
+        (application_of(waking()), "`Stage::owns_source`"),
+        (
+            application_of(waking().owns_source(TEXTS)),
+            "its wakes to `words`",
         ),
     ] {
         let error = application.start(&ClientConfig::new()).unwrap_err();

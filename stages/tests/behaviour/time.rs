@@ -24,6 +24,7 @@ fn on_wake(text: String, wake: Wake<String>) -> Step<String> {
 fn timer_stage() -> Stage {
     Stage::named(STAGE)
         .fold_with_wakes(WORDS, STATE, schedule_wake, on_wake)
+        .owns_source(WORDS)
         .sink(TEXTS)
 }
 
@@ -131,9 +132,8 @@ fn wake_can_reschedule_the_same_time() {
         3 => Step::unchanged(),
         _ => Step::to(text + "!").wake_at(wake.time),
     };
-    let mut test =
-        application_of(Stage::named(STAGE).fold_with_wakes(WORDS, STATE, schedule_wake, again))
-            .test();
+    let stage = Stage::named(STAGE).fold_with_wakes(WORDS, STATE, schedule_wake, again);
+    let mut test = application_of(stage.owns_source(WORDS)).test();
     assert_eq!(
         test.send_words("a", "1").advance(SECOND).state_of("a"),
         "!!!"

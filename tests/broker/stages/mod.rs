@@ -7,6 +7,7 @@ mod joins;
 mod lost_state;
 mod restores;
 mod running;
+mod wakes;
 
 use std::time::Duration;
 

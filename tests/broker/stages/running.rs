@@ -40,8 +40,8 @@ fn start_rejects_missing_or_unfit_topics() {
         let error = rejection(Stage::named("s").fold(WORDS, State::new(changelog, Utf8), join));
         assert!(matches!(error.fault(), Fault::NotCompacted(_)), "{error}");
     }
-    let error =
-        rejection(Stage::named("s").fold_with_wakes(WORDS, STATE, join, |_, _| Step::clear()));
+    let waking = Stage::named("s").fold_with_wakes(WORDS, STATE, join, |_, _| Step::clear());
+    let error = rejection(waking.owns_source(WORDS));
     assert!(error.to_string().contains("a wake would delete"), "{error}");
 }
 
@@ -173,7 +173,7 @@ fn ticks_and_timers_fire_in_causal_mode() {
     let application = fixture
         .application()
         .stage(ticking.sink(WORDS))
-        .stage(waking.sink(TEXTS));
+        .stage(waking.owns_source(WORDS).sink(TEXTS));
     let mut client = fixture.cluster.client();
     client.set("transactional.id", &fixture.name);
     let running = application

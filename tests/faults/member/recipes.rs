@@ -89,7 +89,7 @@ fn stages(recipe: &str) -> Vec<Stage> {
                 |clicks, click| Step::to(clicks + 1).wake_at(click.time + Duration::from_secs(60)),
                 |clicks, wake| Step::clear().send(VISITS.send(wake.key, clicks)),
             );
-            vec![visits.sink(VISITS)]
+            vec![visits.owns_source(SOURCE).sink(VISITS)]
         }
         other => panic!("no recipe `{other}`"),
     }

@@ -53,7 +53,9 @@ fn report(tick: Tick) -> Emission {
 }
 
 fn application() -> Application {
-    let visits = Stage::named("visits").fold_with_wakes(CLICKS, OPEN, count, end_visit);
+    let visits = Stage::named("visits")
+        .fold_with_wakes(CLICKS, OPEN, count, end_visit)
+        .owns_source(CLICKS);
     let reports = Stage::named("reports").ticks(TICKS, HOUR, report);
     Application::named("site")
         .stage(visits.sink(VISITS))

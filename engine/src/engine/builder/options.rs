@@ -93,8 +93,8 @@ impl Builder {
     }
 
     /// Ignores the timer records that a stage with wakes writes to its source topic: those with a null value and the header
-    /// `keyway.wake`. They are committed without reaching the handler. Default: off, since a program that copies or replays
-    /// the topic needs them.
+    /// `keyway.wake`. They are committed without reaching the handler. Default: on, since a handler would take them for
+    /// tombstones. Turn it off for an exact copy of the topic.
     pub fn skip_wakes(mut self, skips: bool) -> Self {
         self.skips_wakes = skips;
         self

@@ -289,7 +289,6 @@ impl Builder {
                 sequencing,
                 skips_wakes: self.skips_wakes,
                 filter: self.filter,
-                handles_wakes: self.handles_wakes,
                 partitioners: self.partitioners,
                 tracer,
                 token_provider: self.token_provider,
