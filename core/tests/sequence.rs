@@ -62,7 +62,7 @@ fn lease_resumes_only_after_the_queue_is_taken_back() {
 }
 
 #[test]
-fn retries_do_not_extend_the_wait_for_an_input() {
+fn unfetched_records_are_awaited_without_limit() {
     let mut fixture = merged();
     // Neither input reaches its log end. Timestamps are equal, so the first input goes first.
     fixture.arrive_at(0, &[(0, "stuck")]);
@@ -76,6 +76,19 @@ fn retries_do_not_extend_the_wait_for_an_input() {
         fixture.advance_clock(MAX_MERGE_WAIT / 2);
     }
     fixture.fail(&[0]);
+    assert!(fixture.running_of(1).is_empty());
+    let awaited = Vec::from_iter(fixture.core.awaited_merge_inputs());
+    let [(PartitionSlot(0), since)] = awaited[..] else {
+        panic!("{awaited:?}");
+    };
+    assert_eq!(fixture.now.since(since), MAX_MERGE_WAIT);
+
+    // The wait for an assignment is a new one.
+    fixture.with(|core, _| core.revoked(PartitionSlot(0)));
+    fixture.advance_clock(Duration::ZERO);
+    assert!(fixture.running_of(1).is_empty());
+    assert_eq!(fixture.core.awaited_merge_inputs().count(), 0);
+    fixture.advance_clock(MAX_MERGE_WAIT);
     assert_eq!(fixture.running_of(1), [0]);
 }
 

@@ -191,8 +191,8 @@ impl Stage {
     /// the source that was declared first goes first. Ticks are not included.
     ///
     /// While a source has no new message, those of the others wait for `idle_wait` after they were fetched. Choose more than
-    /// a producer needs from taking a timestamp to having its record stored. A source with a backlog is awaited for up to
-    /// 60 s.
+    /// a producer needs from taking a timestamp to having its record stored. A source's backlog, and that of the stages
+    /// that write it, is awaited without a limit: see [`WaitsForSource`](keyway::TroubleKind::WaitsForSource).
     ///
     /// The sources need the same partition count. The stage uses the `range` assignor, and does not start with another.
     #[doc(alias("merge", "join", "max.task.idle.ms"))]

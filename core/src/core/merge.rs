@@ -4,6 +4,7 @@ use super::Core;
 use crate::base::{Action, Arrival, Gate, PartitionSlot, Timestamp};
 use crate::state::partition::sequence::UpstreamBarrier;
 use crate::state::route::Route;
+use crate::state::route::merge::Merge;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: a barrier has ended, with a result for each of its partitions that is assigned.
@@ -17,6 +18,17 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.partitions[slot.index()].record_barrier(*barrier);
         }
         self.dispatch_all(now);
+    }
+
+    /// Returns the merged partitions whose next records the others wait for, and since when.
+    #[doc(hidden)]
+    pub fn awaited_merge_inputs(&self) -> impl Iterator<Item = (PartitionSlot, Timestamp)> {
+        let merges = self.routes.iter().filter_map(Route::merge);
+        merges.flat_map(Merge::awaited_inputs).filter(|(slot, _)| {
+            // Only a dispatch updates a wait, and a merge without records gets none.
+            let partition = &self.partitions[slot.index()];
+            partition.merge_place().is_some() && !partition.is_idle()
+        })
     }
 
     /// Takes a merge's request for a barrier, or else one of its timeouts.

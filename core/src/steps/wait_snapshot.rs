@@ -5,13 +5,14 @@
 
 use super::admission::route_blocker;
 use super::lane_snapshot::PartitionSurvey;
-use crate::base::{Pushback, Timestamp, WaitReason};
+use crate::base::{Pushback, WaitReason};
 use crate::parts::stats::PayloadAccessors;
 use crate::resilience::WaitList;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Blocker, Lane, LaneState, Waiting};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
+use crate::state::route::merge::Merge;
 
 /// Read-only handler that counts the waiting records.
 pub(crate) struct WaitScanner<'a, P> {
@@ -123,9 +124,7 @@ impl<P> WaitScanner<'_, P> {
             ),
             (
                 WaitReason::Merge,
-                route
-                    .merge()
-                    .is_some_and(|merge| merge.deadline() != Timestamp::NEVER),
+                route.merge().is_some_and(Merge::is_waiting),
             ),
             (WaitReason::Batch, route.batching.is_lingering()),
         ];

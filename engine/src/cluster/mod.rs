@@ -152,7 +152,7 @@ pub(crate) trait Cluster {
     /// Passes a read to the catch-up consumer, which is opened for the first one.
     fn catch_up(&mut self, read: Box<Read>);
 
-    /// Polls a barrier until its wait is over.
+    /// Polls a barrier until it has an outcome.
     fn await_barrier(&mut self, barrier: Box<Barrier>);
 
     /// Commits offsets.
@@ -204,7 +204,7 @@ pub(crate) enum Response {
     Causal(CausalResponse),
     /// A read of the catch-up consumer, with its result.
     CatchUp(Box<Read>),
-    /// A barrier whose wait is over.
+    /// A barrier that has an outcome.
     Barrier(Box<Barrier>),
     /// The retention settings of a topic; `None` if they can't be read.
     RetentionFetched(Arc<str>, Option<Retention>),

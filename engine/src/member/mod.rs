@@ -392,6 +392,7 @@ impl<C: Cluster> Member<C> {
             membership: &self.membership,
             partitions: &self.partitions,
             causal: self.causal.as_ref(),
+            stages: &self.stages,
             records: &self.records,
             handlers: &self.handlers,
             writes: &self.writes,

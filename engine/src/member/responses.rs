@@ -57,8 +57,10 @@ impl<C: Cluster> Member<C> {
                 }
             }
             Response::Barrier(barrier) => {
-                self.stages
-                    .on_barrier(&mut self.core, &mut self.cx, *barrier, now);
+                let result = self
+                    .stages
+                    .on_barrier(&mut self.core, &self.cx, *barrier, now);
+                self.stop_on_error(result, now);
             }
             Response::TopicsListed(response) => self.on_topic_list(response, now),
             Response::TopicIdsFetched(response) => self.on_topic_ids(&response, now),

@@ -16,7 +16,8 @@ use crate::api::hooks::{
 use crate::api::record::Record;
 use crate::cluster::jobs::barrier::{UpstreamQueries, committed_map};
 use crate::kafka::{
-    ClientError, NativeRecord, RecordParts, Timestamp, TopicId, TopicPartition, partition_of,
+    ClientError, LogRange, NativeRecord, RecordParts, Timestamp, TopicId, TopicPartition,
+    partition_of,
 };
 
 /// All partitions with their records. A clone shares them.
@@ -175,14 +176,18 @@ impl UpstreamQueries for Topics {
         Ok(partitions.cloned().collect())
     }
 
-    fn log_ends(
+    fn log_ranges(
         &mut self,
         _: &str,
         partitions: &[TopicPartition],
-    ) -> Result<Vec<i64>, ClientError> {
+    ) -> Result<Vec<LogRange>, ClientError> {
         let logs = self.lock();
         let end = |name| logs.partitions.get(name).map_or(0, |log| end_of(log));
-        Ok(partitions.iter().map(end).collect())
+        Ok(partitions
+            .iter()
+            .map(end)
+            .map(|end| LogRange { start: 0, end })
+            .collect())
     }
 
     fn committed(

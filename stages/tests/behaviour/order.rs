@@ -207,7 +207,7 @@ fn merge_waits_for_paused_and_missing_sources() {
         test.engine("s")
             .answer("GET", "/status")
             .body
-            .contains("others-0 has delivered nothing for 60s")
+            .contains("others-0 has not been assigned to this member for 60s")
     );
 }
 

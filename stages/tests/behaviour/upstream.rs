@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway::TopicPartition;
+use keyway::{TopicPartition, Trouble, TroubleKind};
 use keyway_stages::{Application, Harness, Stage, Topic, Utf8};
 
 use crate::words::{SECOND, TEXTS};
@@ -54,19 +54,34 @@ fn merged(test: &Harness) -> String {
     Vec::from_iter(values).join(" ")
 }
 
+fn awaited_source(test: &mut Harness) -> Option<Trouble> {
+    let status = test.engine("merging").status();
+    let mut troubles = status.troubles.iter();
+    troubles
+        .find(|it| it.kind == TroubleKind::WaitsForSource)
+        .cloned()
+}
+
 #[test]
 fn merge_waits_for_each_upstream_stage() {
     for (stage, source) in [("rekeying", "checked"), ("checking", "orders")] {
         let (mut test, source) = (shop().test(), [TopicPartition::new(source, 0)]);
         test.run().engine(stage).pause(&source).run();
         send_history(&mut test);
-        assert_eq!(merged(test.advance(50 * SECOND)), "", "{stage}");
+        assert_eq!(awaited_source(test.advance(9 * SECOND)), None);
+        assert_eq!(merged(test.advance(600 * SECOND)), "", "{stage}");
+        let trouble = awaited_source(&mut test).expect("a trouble");
+        assert_eq!(trouble.topic.as_deref(), Some("by-customer"));
+        assert!(trouble.is_bad());
+        let cause = format!("`shop.{stage}` makes no progress in {}", source[0]);
+        assert!(trouble.error.unwrap().contains(&cause));
         test.engine(stage).resume(&source);
         assert_eq!(
             merged(test.advance(IDLE_WAIT)),
             "north order south",
             "{stage}"
         );
+        assert_eq!(awaited_source(test.advance(SECOND)), None);
     }
 }
 
@@ -135,7 +150,7 @@ fn merge_outwaits_a_slow_upstream_stage() {
 }
 
 #[test]
-fn stuck_upstream_key_delays_the_merge_once() {
+fn stuck_upstream_key_blocks_the_merge() {
     let mut test = shop().test();
     test.send(ORDERS.send("bob".into(), "fail".into()));
     test.send(
@@ -144,20 +159,37 @@ fn stuck_upstream_key_delays_the_merge_once() {
             .at(test.now() + 600 * SECOND),
     );
     // The other keys of that partition continue, which is no progress of the stuck one.
-    for _ in 0..59 {
+    for _ in 0..90 {
         test.send(ORDERS.send("ann".into(), "order".into()))
             .advance(SECOND);
     }
     assert!(!merged(&test).contains("north"));
-    assert!(merged(test.advance(3 * SECOND)).ends_with("north"));
-    let status = test.engine("merging").answer("GET", "/status").body;
-    assert!(
-        status.contains("shop.checking has made no progress for 60s"),
-        "{status}"
-    );
+    assert!(awaited_source(&mut test).is_some_and(|trouble| trouble.is_bad()));
 
+    let fixed = Stage::named("checking").on(ORDERS, |_| ());
+    let application = Application::named("shop")
+        .stage(merging())
+        .stage(copying("rekeying", CHECKED, BY_CUSTOMER))
+        .stage(fixed.sink(CHECKED));
+    assert!(merged(test.redeploy(application).advance(SECOND)).ends_with("north"));
+}
+
+#[test]
+fn source_behind_a_stuck_key_blocks_the_merge() {
+    let stage = merging().configure(|engine| engine.partition_buffer(10).defer_keys(false));
+    let mut test = Application::named("shop").stage(stage).test();
+    for value in ["fail"].into_iter().chain(["north"; 50]) {
+        test.send(CUSTOMERS.send("bob".into(), value.into()));
+    }
     test.send(CUSTOMERS.send("ann".into(), "south".into()));
-    assert!(merged(test.advance(IDLE_WAIT)).ends_with("north south"));
+    let later = test.now() + SECOND;
+    test.send(BY_CUSTOMER.send("ann".into(), "order".into()).at(later));
+    assert_eq!(merged(test.advance(600 * SECOND)), "");
+    let trouble = awaited_source(&mut test).expect("a trouble");
+    assert_eq!(
+        (trouble.topic.as_deref(), trouble.partitions),
+        (Some("customers"), vec![0])
+    );
 }
 
 #[test]

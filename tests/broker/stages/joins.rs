@@ -1,6 +1,7 @@
 //! Re-keying before a join, with two instances and an upstream stage that starts late.
 
 mod causal;
+mod waits;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

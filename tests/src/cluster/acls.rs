@@ -58,10 +58,12 @@ pub enum Resource<'a> {
     Topic(&'a str),
     /// A consumer group.
     Group(&'a str),
+    /// The transactional ids with this prefix. Their ACL is WRITE.
+    TransactionalIds(&'a str),
 }
 
 impl Cluster {
-    /// Grants [`READER`] the READ ACL on a topic or a group.
+    /// Grants [`READER`] the ACL that a member needs: READ on a topic or a group.
     ///
     /// # Panics
     /// If the cluster rejects the request.
@@ -72,7 +74,7 @@ impl Cluster {
         });
     }
 
-    /// Revokes the READ ACL.
+    /// Revokes that ACL.
     ///
     /// # Panics
     /// If the cluster rejects the request.
@@ -92,10 +94,26 @@ impl Cluster {
             *mut sys::rd_kafka_queue_t,
         ),
     ) {
-        use sys::rd_kafka_ResourceType_t as Type;
+        use sys::{
+            rd_kafka_AclOperation_t as Operation, rd_kafka_ResourcePatternType_t as Pattern,
+            rd_kafka_ResourceType_t as Type,
+        };
         let (kind, name) = match resource {
             Resource::Topic(name) => (Type::RD_KAFKA_RESOURCE_TOPIC, name),
             Resource::Group(name) => (Type::RD_KAFKA_RESOURCE_GROUP, name),
+            Resource::TransactionalIds(prefix) => {
+                (Type::RD_KAFKA_RESOURCE_TRANSACTIONAL_ID, prefix)
+            }
+        };
+        let (pattern, operation) = match resource {
+            Resource::Topic(_) | Resource::Group(_) => (
+                Pattern::RD_KAFKA_RESOURCE_PATTERN_LITERAL,
+                Operation::RD_KAFKA_ACL_OPERATION_READ,
+            ),
+            Resource::TransactionalIds(_) => (
+                Pattern::RD_KAFKA_RESOURCE_PATTERN_PREFIXED,
+                Operation::RD_KAFKA_ACL_OPERATION_WRITE,
+            ),
         };
         let text = |text: &str| CString::new(text).expect("no zero byte in a name");
         let [name, principal, host] = [name, "User:reader", "*"].map(text);
@@ -105,10 +123,10 @@ impl Cluster {
             sys::rd_kafka_AclBinding_new(
                 kind,
                 name.as_ptr(),
-                sys::rd_kafka_ResourcePatternType_t::RD_KAFKA_RESOURCE_PATTERN_LITERAL,
+                pattern,
                 principal.as_ptr(),
                 host.as_ptr(),
-                sys::rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_READ,
+                operation,
                 sys::rd_kafka_AclPermissionType_t::RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW,
                 why.as_mut_ptr(),
                 why.len(),

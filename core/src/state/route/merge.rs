@@ -8,7 +8,8 @@
 //! | is at its log end | until the idle wait has passed since their record arrived |
 //! | is at its log end, and written by an upstream stage | then until that stage has caught up; see [`UpstreamBarrier`] |
 //! | is paused, as during a restore | until it is resumed |
-//! | has unfetched records, is blocked by its hole map, or is not assigned | at most [`MAX_MERGE_WAIT`] |
+//! | has unfetched records, or is blocked by its hole map | until it has a next record, or is at its log end |
+//! | is not assigned | at most [`MAX_MERGE_WAIT`] |
 //! | has a record that waits for its causes | if they are newer, while the member has older work |
 //! | can take no more records before such causes have run | not at all |
 //!
@@ -26,8 +27,8 @@ use crate::state::partition::Partition;
 use crate::state::partition::sequence::held::HeldRecords;
 use crate::state::partition::sequence::{MergeInput, UpstreamBarrier};
 
-/// The max wait for an input that delivers nothing although it is not at its log end. It outlasts a leader election and
-/// the default session timeout.
+/// The max wait for an input that is not assigned, or for a record's causes: either may never come to this member. It
+/// outlasts the default session timeout.
 pub const MAX_MERGE_WAIT: Duration = Duration::from_secs(60);
 
 /// How often a merge that waits for others is checked. They may move on without a result, which would cause a dispatch.
@@ -44,9 +45,13 @@ pub(crate) struct Merge {
     pub(crate) groups: BTreeMap<i32, Vec<Input>>,
     /// When the first idle wait ends.
     idle_until: Timestamp,
-    /// When the first wait for unfetched records times out.
+    /// When the first wait for an unassigned input times out.
     timeout_at: Timestamp,
-    /// When a wait for other merges is checked again.
+    /// True if records wait for an assigned input's unfetched ones.
+    awaits_records: bool,
+    /// True if records wait for a barrier.
+    awaits_upstream: bool,
+    /// When a wait for other merges, or for unfetched records, is checked again.
     recheck_at: Timestamp,
     /// Inputs whose wait has timed out, until that is reported.
     pub(crate) timeouts: VecDeque<MergePlace>,
@@ -60,8 +65,15 @@ pub(crate) struct Merge {
 pub(crate) struct Input {
     /// The slot that the partition had when it was last assigned.
     pub(crate) slot: Option<PartitionSlot>,
-    pub(crate) awaited_since: Option<Timestamp>,
-    pub(crate) has_timed_out: bool,
+    pub(crate) wait: Option<InputWait>,
+}
+
+/// What the other inputs of a merge wait for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum InputWait {
+    Records { since: Timestamp },
+    Assignment { since: Timestamp },
+    TimedOut,
 }
 
 impl Merge {
@@ -73,6 +85,8 @@ impl Merge {
             groups: BTreeMap::new(),
             idle_until: Timestamp::NEVER,
             timeout_at: Timestamp::NEVER,
+            awaits_records: false,
+            awaits_upstream: false,
             recheck_at: Timestamp::NEVER,
             timeouts: VecDeque::new(),
             with_upstream: settings.with_upstream.clone(),
@@ -98,7 +112,7 @@ impl Merge {
                 } else {
                     input.slot
                 },
-                ..Input::default()
+                wait: None,
             };
         }
         partition.sequence.merge_input = Some(MergeInput {
@@ -136,6 +150,7 @@ impl Merge {
     pub(crate) fn clear_deadlines(&mut self) {
         (self.idle_until, self.timeout_at) = (Timestamp::NEVER, Timestamp::NEVER);
         self.recheck_at = Timestamp::NEVER;
+        (self.awaits_records, self.awaits_upstream) = (false, false);
     }
 
     pub(crate) fn schedule_recheck(&mut self, now: Timestamp) {
@@ -148,7 +163,12 @@ impl Merge {
 
     /// Returns true if records wait for an input that has unfetched ones.
     pub(crate) fn awaits_fetch(&self) -> bool {
-        self.timeout_at != Timestamp::NEVER
+        self.awaits_records || self.timeout_at != Timestamp::NEVER
+    }
+
+    /// Returns true if records wait for another input, with or without a deadline.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.awaits_upstream || self.deadline() != Timestamp::NEVER
     }
 
     /// Returns true if records wait, and none of them can start by `until` unless more are fetched.
@@ -183,23 +203,54 @@ impl Merge {
                 waits = true;
             }
         }
+        self.awaits_upstream |= waits;
         waits
     }
 
-    /// Returns true while the others must wait for an input's unfetched records.
-    pub(crate) fn must_await(&mut self, place: MergePlace, now: Timestamp) -> bool {
+    /// Makes the others wait for an assigned input's unfetched records. There is no limit, since any of those may be older.
+    pub(crate) fn await_records(&mut self, place: MergePlace, now: Timestamp) {
+        self.awaits_records = true;
+        // The input may turn idle without a dispatch, as when its fetches resume.
+        self.recheck_at = self.recheck_at.min(now.after(MAX_MERGE_WAIT));
+        if let Some(input) = self.input_mut(place)
+            && !matches!(input.wait, Some(InputWait::Records { .. }))
+        {
+            input.wait = Some(InputWait::Records { since: now });
+        }
+    }
+
+    /// Returns true while the others must wait for an input that is not assigned.
+    pub(crate) fn must_await_assignment(&mut self, place: MergePlace, now: Timestamp) -> bool {
         let Some(input) = self.input_mut(place) else {
             return false;
         };
-        let timeout_at = input.awaited_since.get_or_insert(now).after(MAX_MERGE_WAIT);
+        let since = match input.wait {
+            Some(InputWait::TimedOut) => return false,
+            Some(InputWait::Assignment { since }) => since,
+            Some(InputWait::Records { .. }) | None => now,
+        };
+        let timeout_at = since.after(MAX_MERGE_WAIT);
         if now < timeout_at {
+            input.wait = Some(InputWait::Assignment { since });
             self.timeout_at = self.timeout_at.min(timeout_at);
             return true;
         }
-        if !std::mem::replace(&mut input.has_timed_out, true) {
-            self.timeouts.push_back(place);
-        }
+        input.wait = Some(InputWait::TimedOut);
+        self.timeouts.push_back(place);
         false
+    }
+
+    /// Returns the inputs whose unfetched records were last awaited, and since when.
+    pub(crate) fn awaited_inputs(&self) -> impl Iterator<Item = (PartitionSlot, Timestamp)> {
+        let inputs = self
+            .groups
+            .values()
+            .flatten()
+            .filter(|_| self.awaits_records);
+        inputs.filter_map(|input| match input.wait? {
+            InputWait::Records { since } => Some((input.slot?, since)),
+            InputWait::Assignment { .. } | InputWait::TimedOut => None,
+        })
     }
 }
 

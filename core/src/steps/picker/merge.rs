@@ -98,7 +98,7 @@ impl<P> Picker<'_, P> {
                 }) {
                     oldest = Some((timestamp, task.at.offset, slot, next));
                 }
-                // A retry is no progress of its input. Otherwise a stuck key would restart the wait again and again.
+                // A retry is no progress of its input. Otherwise a stuck key would hide how long the others have waited.
                 if matches!(next, Next::ReadyLane(lane) if self.lanes.get(lane).has_failed_front())
                 {
                     continue;
@@ -113,21 +113,24 @@ impl<P> Picker<'_, P> {
                 let barrier = state.sequence.merge_input.as_ref()?.barrier;
                 idle.push((topic, barrier));
             } else {
-                unfetched.push(place);
+                unfetched.push((place, slot.is_some()));
                 continue;
             }
-            *self.routes[route.index()].merge_mut()?.input_mut(place)? = Input {
-                slot,
-                ..Input::default()
-            };
+            *self.routes[route.index()].merge_mut()?.input_mut(place)? = Input { slot, wait: None };
         }
         if is_paused {
             return None;
         }
         let (timestamp, offset, slot, next) = oldest?;
         let merge = self.routes[route.index()].merge_mut()?;
-        unfetched.retain(|place| merge.must_await(*place, now));
-        if !unfetched.is_empty() && !mutated(Mutant::MergeIgnoresUnfetched) {
+        let mut waits = false;
+        for (place, is_assigned) in unfetched {
+            if is_assigned {
+                merge.await_records(place, now);
+            }
+            waits |= is_assigned || merge.must_await_assignment(place, now);
+        }
+        if waits && !mutated(Mutant::MergeIgnoresUnfetched) {
             return None;
         }
         Some(Oldest {

@@ -280,6 +280,21 @@ pub enum StopReason {
         /// The committed offset, if there is one.
         committed: Option<i64>,
     },
+    /// A stage that merges topics by timestamp lacks an ACL to follow the progress of a stage upstream. No record has
+    /// started out of order.
+    #[error(
+        "the merge can't tell whether `{group}` has more records for `{topic}`: {error}. Grant the Describe ACL on that \
+         group and on the topics that it reads"
+    )]
+    #[non_exhaustive]
+    UpstreamDenied {
+        /// The merged topic.
+        topic: String,
+        /// The group of the upstream stage.
+        group: String,
+        /// The authorization error.
+        error: Box<ClientError>,
+    },
 }
 
 fn no_offset(partition: &TopicPartition, committed: Option<i64>) -> String {

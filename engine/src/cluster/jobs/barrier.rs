@@ -7,31 +7,37 @@
 //!
 //! It reads only the cluster's state, so the groups may run in any process. Log ends are high watermarks: a transaction's
 //! offsets may be visible before its markers are in the output topic.
+//!
+//! The wait has no limit, since going on would give wrong joins. So a long one returns to the member now and then, which
+//! reports it, and resumes it if records still wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::Timestamp;
-use keyway_core::internal::MAX_MERGE_WAIT;
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
 
 use crate::config::sequencing::UpstreamGroup;
-use crate::kafka::{ClientError, TopicPartition};
+use crate::kafka::{ClientError, DeniedWhat, LogRange, TopicPartition};
+
+/// How long a barrier is polled before it returns unfinished.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The queries of a barrier. Each is made by the client of `group`, and has one result per partition, in order.
 pub(crate) trait UpstreamQueries {
+    /// Returns the partitions of those topics that exist.
     fn partitions(
         &mut self,
         group: &str,
         topics: &[Arc<str>],
     ) -> Result<Vec<TopicPartition>, ClientError>;
 
-    fn log_ends(
+    fn log_ranges(
         &mut self,
         group: &str,
         partitions: &[TopicPartition],
-    ) -> Result<Vec<i64>, ClientError>;
+    ) -> Result<Vec<LogRange>, ClientError>;
 
     fn committed(
         &mut self,
@@ -43,114 +49,132 @@ pub(crate) trait UpstreamQueries {
     fn on_stall(&mut self, _group: &str, _topics: &[Arc<str>], _stalled_for: Duration) {}
 }
 
-/// The barrier of one merged topic. It is used again and again, and remembers which groups have stalled.
+/// The barrier of one merged topic. It is used again and again.
 #[derive(Debug)]
 pub(crate) struct Barrier {
     /// The index of the merged topic.
     pub(crate) topic: usize,
-    groups: Vec<Upstream>,
+    groups: Vec<UpstreamGroup>,
     pub(crate) began: Timestamp,
-    /// The merged partitions, each with its log end once the wait is over.
-    pub(crate) ends: Vec<(TopicPartition, i64)>,
-    /// The groups that this wait has given up on, each with the last error.
-    pub(crate) timeouts: Vec<(String, Option<ClientError>)>,
-    /// The index of the group that is awaited, or the number of groups when only `ends` are missing.
+    /// The merged partitions.
+    partitions: Vec<TopicPartition>,
+    /// Why the barrier has returned to the member.
+    pub(crate) outcome: Option<BarrierOutcome>,
+    /// The index of the group that is awaited, or the number of groups when only the merged log ends are missing.
     step: usize,
     /// The log ends that the awaited group has not reached; `None` until they are known.
     targets: Option<BTreeMap<TopicPartition, Target>>,
+    /// True after a resume, until the logs were looked up again. Retention or a deletion may have removed awaited records.
+    has_stale_logs: bool,
     progress_at: Timestamp,
+    report_at: Timestamp,
 }
 
 #[derive(Debug)]
-struct Upstream {
-    group: UpstreamGroup,
-    /// The committed offset of each partition whose wait has timed out. It is awaited again once that offset has moved.
-    stalled: BTreeMap<TopicPartition, Option<i64>>,
-    /// True from a timeout with an error until a query succeeds. Meanwhile an error ends the wait.
-    is_unreadable: bool,
+pub(crate) enum BarrierOutcome {
+    /// The wait is over, and the merged partitions have these log ends.
+    Passed(Vec<(TopicPartition, i64)>),
+    Unfinished(UpstreamWait),
+    /// An ACL hides the group's progress.
+    Denied {
+        group: String,
+        error: ClientError,
+    },
+}
+
+/// What an unfinished barrier waits for.
+#[derive(Clone, Debug)]
+pub(crate) struct UpstreamWait {
+    pub(crate) group: String,
+    /// The first partition in which the group has records to process.
+    pub(crate) partition: Option<TopicPartition>,
+    /// The error of the last poll.
+    pub(crate) error: Option<ClientError>,
+    pub(crate) progress_at: Timestamp,
 }
 
 #[derive(Debug)]
 struct Target {
-    end: i64,
-    committed: Option<i64>,
-    /// The incomplete offsets below `end`.
+    log: LogRange,
+    /// The incomplete offsets in `log`.
     remaining: u64,
 }
 
 impl Barrier {
     pub(crate) fn new(topic: usize, groups: &[UpstreamGroup]) -> Self {
-        let upstream = |group: &UpstreamGroup| Upstream {
-            group: group.clone(),
-            stalled: BTreeMap::new(),
-            is_unreadable: false,
-        };
         Self {
             topic,
-            groups: groups.iter().map(upstream).collect(),
+            groups: groups.to_vec(),
             began: Timestamp::ZERO,
-            ends: Vec::new(),
-            timeouts: Vec::new(),
+            partitions: Vec::new(),
+            outcome: None,
             step: 0,
             targets: None,
+            has_stale_logs: false,
             progress_at: Timestamp::ZERO,
+            report_at: Timestamp::ZERO,
         }
     }
 
-    /// Begins a wait for these merged partitions.
+    /// Begins a wait for these merged partitions, or resumes an unfinished one.
     pub(crate) fn begin(
         &mut self,
         partitions: impl Iterator<Item = TopicPartition>,
         now: Timestamp,
     ) {
-        self.ends = partitions.map(|partition| (partition, 0)).collect();
-        (self.began, self.progress_at, self.step) = (now, now, 0);
+        self.partitions = partitions.collect();
+        self.report_at = now.after(REPORT_INTERVAL);
+        self.has_stale_logs = matches!(self.outcome.take(), Some(BarrierOutcome::Unfinished(_)));
+        if !self.has_stale_logs {
+            (self.began, self.progress_at, self.step, self.targets) = (now, now, 0, None);
+        }
     }
 
-    /// Advances as far as the groups have. Returns true when the wait is over.
+    /// Advances as far as the groups have. Returns true if the barrier has an outcome for the member.
     pub(crate) fn poll(&mut self, queries: &mut impl UpstreamQueries, now: Timestamp) -> bool {
+        let result = self.advance(queries, now);
+        let awaited = self.groups.get(self.step).or(self.groups.last());
+        let group = awaited.map(|group| group.id.clone()).unwrap_or_default();
+        self.outcome = match result {
+            Ok(Some(ends)) => Some(BarrierOutcome::Passed(ends)),
+            Err(error) if is_unauthorized(&error) => Some(BarrierOutcome::Denied { group, error }),
+            _ if now < self.report_at => None,
+            _ => Some(BarrierOutcome::Unfinished(UpstreamWait {
+                group,
+                partition: self.targets.iter().flat_map(BTreeMap::keys).next().cloned(),
+                error: result.err(),
+                progress_at: self.progress_at,
+            })),
+        };
+        self.outcome.is_some()
+    }
+
+    /// Returns the log ends of the merged partitions, once all groups have reached their targets.
+    fn advance(
+        &mut self,
+        queries: &mut impl UpstreamQueries,
+        now: Timestamp,
+    ) -> Result<Option<Vec<(TopicPartition, i64)>>, ClientError> {
         while self.step < self.groups.len() {
-            let result = self.poll_group(queries, now);
-            let upstream = &mut self.groups[self.step];
-            let stalled_for = match result {
-                Ok(false) => now.since(self.progress_at),
-                // Partitions that are no longer awaited have stalled for longer than any wait.
-                Ok(true) if !upstream.stalled.is_empty() => Duration::MAX,
-                _ => Duration::ZERO,
-            };
-            queries.on_stall(&upstream.group.id, &upstream.group.sources, stalled_for);
-            upstream.is_unreadable &= result.is_err();
-            if !upstream.is_unreadable && !matches!(result, Ok(true)) {
-                if now.since(self.progress_at) < MAX_MERGE_WAIT {
-                    return false;
-                }
-                upstream.is_unreadable = result.is_err();
-                let targets = self.targets.take().into_iter().flatten();
-                upstream
-                    .stalled
-                    .extend(targets.map(|(partition, target)| (partition, target.committed)));
-                self.timeouts
-                    .push((upstream.group.id.clone(), result.err()));
+            if !self.poll_group(queries, now)? {
+                self.has_stale_logs = false;
+                let group = &self.groups[self.step];
+                queries.on_stall(&group.id, &group.sources, now.since(self.progress_at));
+                return Ok(None);
             }
             (self.step, self.targets, self.progress_at) = (self.step + 1, None, now);
         }
-        let Some(nearest) = self.groups.last() else {
-            return true;
+        let (Some(nearest), Some(merged)) = (self.groups.last(), self.partitions.first()) else {
+            return Ok(Some(Vec::new()));
         };
-        let partitions = Vec::from_iter(self.ends.iter().map(|(partition, _)| partition.clone()));
-        match queries.log_ends(&nearest.group.id, &partitions) {
-            Ok(ends) => {
-                self.ends = partitions.into_iter().zip(ends).collect();
-                true
-            }
-            Err(_) if nearest.is_unreadable => true,
-            Err(error) => {
-                let has_timed_out = now.since(self.progress_at) >= MAX_MERGE_WAIT;
-                self.timeouts
-                    .extend(has_timed_out.then(|| (nearest.group.id.clone(), Some(error))));
-                has_timed_out
-            }
+        if self.has_stale_logs {
+            let existing = queries.partitions(&nearest.id, std::slice::from_ref(&merged.topic))?;
+            self.partitions
+                .retain(|partition| existing.contains(partition));
         }
+        let logs = queries.log_ranges(&nearest.id, &self.partitions)?;
+        let ends = logs.into_iter().map(|log| log.end);
+        Ok(Some(self.partitions.iter().cloned().zip(ends).collect()))
     }
 
     /// Returns true if the awaited group has reached its targets.
@@ -159,21 +183,26 @@ impl Barrier {
         queries: &mut impl UpstreamQueries,
         now: Timestamp,
     ) -> Result<bool, ClientError> {
-        let Upstream { group, stalled, .. } = &mut self.groups[self.step];
+        let group = &self.groups[self.step];
         let targets = match &mut self.targets {
+            Some(targets) if self.has_stale_logs => {
+                let current = targets_of(group, queries)?;
+                targets.retain(|partition, target| {
+                    let Some(Target { log, .. }) = current.get(partition) else {
+                        return false;
+                    };
+                    (target.log.start, target.log.end) = (log.start, log.end.min(target.log.end));
+                    true
+                });
+                targets
+            }
             Some(targets) => targets,
             None => self.targets.insert(targets_of(group, queries)?),
         };
         let partitions = Vec::from_iter(targets.keys().cloned());
         let maps = queries.committed(&group.id, &partitions)?;
-        for ((partition, target), map) in targets.iter_mut().zip(maps) {
-            target.committed = map.as_ref().map(|map| map.base().get());
-            let mut remaining = incomplete_below(map.as_ref(), target.end);
-            if stalled.get(partition) == Some(&target.committed) {
-                remaining = 0;
-            } else {
-                stalled.remove(partition);
-            }
+        for (target, map) in targets.values_mut().zip(maps) {
+            let remaining = incomplete_in(map.as_ref(), target.log);
             if remaining < target.remaining {
                 (target.remaining, self.progress_at) = (remaining, now);
             }
@@ -181,6 +210,14 @@ impl Barrier {
         targets.retain(|_, target| target.remaining > 0);
         Ok(targets.is_empty())
     }
+}
+
+/// Returns true for a missing ACL. A rejected login is retried, as by the member's other clients: a token may be renewed.
+fn is_unauthorized(error: &ClientError) -> bool {
+    matches!(
+        error.denied_what(),
+        Some(DeniedWhat::Group | DeniedWhat::Topic(_) | DeniedWhat::Cluster)
+    )
 }
 
 /// Returns the hole map of another group's commit. One that can't be read counts as empty.
@@ -194,26 +231,29 @@ fn targets_of(
     queries: &mut impl UpstreamQueries,
 ) -> Result<BTreeMap<TopicPartition, Target>, ClientError> {
     let partitions = queries.partitions(&group.id, &group.sources)?;
-    let targets = queries
-        .log_ends(&group.id, &partitions)?
-        .into_iter()
-        .map(|end| Target {
-            end,
-            committed: None,
-            remaining: incomplete_below(None, end),
-        });
+    let logs = queries.log_ranges(&group.id, &partitions)?;
+    let targets = logs.into_iter().map(|log| Target {
+        log,
+        remaining: incomplete_in(None, log),
+    });
     Ok(partitions.into_iter().zip(targets).collect())
 }
 
-/// Counts the offsets below `end` that a commit leaves incomplete. Work above `end` is no progress of this wait.
-fn incomplete_below(map: Option<&HoleMap>, end: i64) -> u64 {
-    let count = |first: i64, until: i64| u64::try_from(until.min(end) - first).unwrap_or(0);
+/// Counts the offsets of `log` that a commit leaves incomplete. Those below it are deleted, and work above it is no
+/// progress of this wait.
+fn incomplete_in(map: Option<&HoleMap>, log: LogRange) -> u64 {
+    let count = |first: i64, until: i64| {
+        u64::try_from(until.min(log.end) - first.max(log.start)).unwrap_or(0)
+    };
     let Some(map) = map else {
-        return count(0, end);
+        return count(log.start, log.end);
     };
     let holes = map
         .holes()
         .iter()
         .map(|hole| count(hole.first.get(), hole.last.next().get()));
-    holes.sum::<u64>() + count(map.highest().saturating_add(1), end)
+    holes.sum::<u64>() + count(map.highest().saturating_add(1), log.end)
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,7 +13,7 @@ use crate::admin::TokenSource;
 use crate::base::clock::Clock;
 use crate::base::replies::Replies;
 use crate::cluster::jobs::barrier::{Barrier, UpstreamQueries, committed_map};
-use crate::kafka::{AdminClient, ClientError, TopicPartition};
+use crate::kafka::{AdminClient, ClientError, LogRange, TopicPartition};
 
 /// The pause between polls: half of a stage's default commit interval. It also limits the rate of barriers.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -76,16 +76,18 @@ impl UpstreamQueries for BarrierPoller {
     ) -> Result<Vec<TopicPartition>, ClientError> {
         self.client(group)?
             .group()
-            .partitions_of(topics, REQUEST_TIMEOUT)
+            .existing_partitions_of(topics, REQUEST_TIMEOUT)
     }
 
-    fn log_ends(
+    fn log_ranges(
         &mut self,
         group: &str,
         partitions: &[TopicPartition],
-    ) -> Result<Vec<i64>, ClientError> {
-        let ends = self.client(group)?.log_ends(partitions, REQUEST_TIMEOUT)?;
-        ends.into_iter().map(|(_, end)| Ok(end?.0)).collect()
+    ) -> Result<Vec<LogRange>, ClientError> {
+        let logs = self
+            .client(group)?
+            .log_ranges(partitions, REQUEST_TIMEOUT)?;
+        logs.into_iter().map(|(_, log)| log).collect()
     }
 
     fn committed(
@@ -93,7 +95,15 @@ impl UpstreamQueries for BarrierPoller {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<Vec<Option<HoleMap>>, ClientError> {
-        let commits = self.client(group)?.committed(partitions, REQUEST_TIMEOUT)?;
+        let client = self.client(group)?;
+        let commits = client
+            .committed(partitions, REQUEST_TIMEOUT)
+            .map_err(|error| {
+                // Without the group's ACL the client finds no coordinator. The request times out, and an event has the reason.
+                client.poll_events();
+                client.auth_error(true).map_or(error, |(denied, _)| denied)
+            })?;
+        client.clear_auth_error();
         let maps = commits.into_iter().map(|(_, commit)| {
             let commit = commit?;
             let offset = commit.offset.and_then(Offset::new);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::GroupClient;
-use crate::kafka::errors::ClientError;
+use crate::kafka::errors::{ClientError, DeniedWhat};
 use crate::kafka::native::{
     CROSS_CHECK_INTERVAL, Element, Failure, NativeTopic, OffsetSpec, PartitionList,
 };
@@ -214,6 +214,31 @@ impl GroupClient {
         timeout: Duration,
     ) -> Result<Vec<TopicPartition>, ClientError> {
         Ok(self.partitions_and_leaders(topics, timeout)?.0)
+    }
+
+    /// Returns the partitions of those of these topics that exist.
+    ///
+    /// # Errors
+    /// When no broker responds in time, or a topic can't be described, as without its ACL.
+    pub(crate) fn existing_partitions_of(
+        &self,
+        topics: &[Arc<str>],
+        timeout: Duration,
+    ) -> Result<Vec<TopicPartition>, ClientError> {
+        let mut all = Vec::new();
+        for (name, count) in self.describe_topics(topics, timeout, |topic| topic.partitions)? {
+            let count = match count {
+                Err(error) if matches!(error.denied_what(), Some(DeniedWhat::MissingTopic(_))) => 0,
+                count => count?,
+            };
+            let name = Arc::<str>::from(name);
+            all.extend(
+                (0..)
+                    .take(count)
+                    .map(|number| TopicPartition::new(Arc::clone(&name), number)),
+            );
+        }
+        Ok(all)
     }
 
     /// Returns the partitions of those of these topics that exist and are authorized, and the number of their leaders.

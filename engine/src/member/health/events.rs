@@ -72,6 +72,7 @@ impl OngoingIssues {
                         | TroubleKind::Unowned
                         | TroubleKind::RetentionAtRisk
                         | TroubleKind::TenantOutage
+                        | TroubleKind::WaitsForSource
                 );
             if is_repeat_due(current.entry(kind).or_insert(known.unwrap_or(now)), now)
                 || is_first_report

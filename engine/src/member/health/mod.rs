@@ -61,6 +61,7 @@ use super::handlers::Handlers;
 use super::membership::Membership;
 use super::partitions::Partitions;
 use super::records::Records;
+use super::stages::Stages;
 use super::topics::Topics;
 use super::writes::Writes;
 use crate::api::causal_status::CausalStatus;
@@ -130,6 +131,7 @@ pub(crate) struct MemberView<'a, C> {
     pub(crate) membership: &'a Membership,
     pub(crate) partitions: &'a Partitions,
     pub(crate) causal: Option<&'a Causal>,
+    pub(crate) stages: &'a Stages,
     pub(crate) records: &'a Records,
     pub(crate) handlers: &'a Handlers,
     pub(crate) writes: &'a Writes,
@@ -404,6 +406,7 @@ impl HealthMonitor {
         of_topics.extend(self.fetch_states.troubles(&status, now));
         of_topics.extend(view.membership.unowned_troubles(now));
         of_topics.extend(view.causal.and_then(|causal| causal.trouble(now)));
+        of_topics.extend(view.stages.merge_troubles(view.core, cx, now));
         of_topics.extend(
             detectors
                 .unhandled_shares

@@ -10,7 +10,7 @@ use keyway_rider::descriptor::FoldState;
 
 pub(super) use self::folds::Fold;
 use crate::api::hooks::FoldSettings;
-use crate::cluster::jobs::barrier::Barrier;
+use crate::cluster::jobs::barrier::{Barrier, UpstreamWait};
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
 
@@ -21,6 +21,8 @@ pub(crate) struct Stages {
     sequencing: Sequencing,
     /// The barriers of merged topics, except those in flight.
     barriers: Vec<Barrier>,
+    /// What each resumed barrier in flight last waited for, by the index of its topic.
+    upstream_waits: BTreeMap<usize, UpstreamWait>,
 }
 
 impl Stages {
@@ -33,6 +35,7 @@ impl Stages {
             barriers: merged
                 .map(|(topic, groups)| Barrier::new(topic, groups))
                 .collect(),
+            upstream_waits: BTreeMap::new(),
             sequencing,
         }
     }

@@ -124,6 +124,9 @@ pub enum TroubleKind {
     /// Records wait for a cause that fails or hangs in this member, or has not completed for 10 s beyond the commit interval.
     /// The trouble's topic, partition and offset are those of the cause.
     WaitsForCause,
+    /// A stage's merge has waited for 10 s for one of its sources, which is the trouble's topic: an upstream stage makes no
+    /// progress, or a partition delivers nothing although it has records.
+    WaitsForSource,
     /// These partitions have been behind for 30 s while a broker enforces a quota.
     FetchThrottled,
     /// The consumer lag of some partitions is growing.
@@ -143,7 +146,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 35] = [
+    pub(crate) const OF_MEMBERS: [Self; 36] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -173,6 +176,7 @@ impl TroubleKind {
         Self::PartitionerMismatch,
         Self::MembersDiffer,
         Self::WaitsForCause,
+        Self::WaitsForSource,
         Self::FetchThrottled,
         Self::FallsBehind,
         Self::CallHangs,
@@ -301,6 +305,7 @@ impl TroubleKind {
                 WAITS_FOR_CAUSE,
                 "records wait for a cause",
             ],
+            Self::WaitsForSource => ["waits_for_source", STAGES, "a merge waits for a source"],
             Self::AckOverdue => [
                 "ack_overdue",
                 ACK_OVERDUE,
@@ -402,9 +407,10 @@ impl Trouble {
     /// `warn`.
     pub fn is_bad(&self) -> bool {
         match self.kind {
-            TroubleKind::KeyFails | TroubleKind::WaitsForCause | TroubleKind::TenantOutage => {
-                self.lasting >= BAD_SEVERITY_AFTER
-            }
+            TroubleKind::KeyFails
+            | TroubleKind::WaitsForCause
+            | TroubleKind::WaitsForSource
+            | TroubleKind::TenantOutage => self.lasting >= BAD_SEVERITY_AFTER,
             TroubleKind::CircuitFlaps => true,
             kind => kind <= TroubleKind::MetadataNotStored,
         }

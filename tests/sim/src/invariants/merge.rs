@@ -1,5 +1,5 @@
 //! A merge dispatches the record with the lowest timestamp. If an input has no record, the merge waits for it: for the
-//! idle wait if the input is at its log end, and otherwise until the wait times out.
+//! idle wait if the input is at its log end, until the wait times out if it is not assigned, and otherwise without a limit.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ pub(crate) fn check_dispatch(
                     "is within the idle wait",
                 )?;
             } else {
-                require(has_timed_out, "has unfetched records")?;
+                require(false, "has unfetched records")?;
             }
         }
     }

@@ -37,10 +37,16 @@ pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
                 let weight = world.scenario.weights.pause;
                 into.push((Step::Pause(index, partition), weight));
             }
+            let end = world.broker.logs[partition].end();
+            // A consumer that starts or resumes at the log end reports it too. A merge waits for that, however late it is.
+            let owes_log_end = matches!(world.scenario.sequencing, Sequencing::Merge { .. })
+                && world.faults_stopped
+                && slot.inbox.is_empty()
+                && assignment.sequence.log_end != Some(end);
             let may_fetch = member.mode == Mode::Running
                 && !slot.paused
                 && slot.inbox.len() < MAX_FETCHES_IN_FLIGHT
-                && slot.position < world.broker.logs[partition].end();
+                && (slot.position < end || owes_log_end);
             if may_fetch {
                 if !member.core.is_full() {
                     into.push((Step::Fetch(index, partition), 60));

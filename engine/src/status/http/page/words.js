@@ -282,6 +282,12 @@ const TROUBLES = {
     advice: "Find out why it does not complete: the page of the member that owns its partition says so.",
     note: "records wait for a cause here",
   }),
+  waits_for_source: () => ({
+    title: "A merge waits for this source",
+    next: "The other sources continue when it does, so that timestamp order is kept.",
+    advice: "Check that the upstream stage runs, and free any stuck key.",
+    note: "a merge waits for it",
+  }),
   falls_behind: (trouble, {waits}) => ({
     title: trouble.partitions.length === 1 ? "Consumer lag is growing in one partition" : `Consumer lag is growing in ${number(trouble.partitions.length)} partitions`,
     facts: `Remaining: ${count(trouble.behind, "record")}${trouble.growth_per_s > 0 ? `, and ${number(trouble.growth_per_s)} more each second` : ""}.`,
