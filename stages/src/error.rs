@@ -6,6 +6,7 @@ use keyway::group::GroupError;
 use keyway::{BuildError, Reason, StartError, StopReason, TopicPartition};
 
 use crate::changelog::BadEntry;
+use crate::sink_retention::NO_TIME_ROLL;
 use crate::store::StoreError;
 
 /// The error of a stage that failed to start or stopped unexpectedly.
@@ -110,6 +111,13 @@ pub enum Fault {
         "a record was emitted to `{0}`, which is not a sink of the stage: declare it with `Stage::sink`"
     )]
     UndeclaredSink(&'static str),
+    /// An emission's timestamp is so old that the retention of this sink would delete it before it is read. It was not sent.
+    #[error(
+        "the retention of `{0}` would delete an emission before it is read, because its timestamp is old: set {name}={value} on that topic, and start the stage again. If the sink is compacted, set cleanup.policy=compact or retention.ms=-1 instead",
+        name = NO_TIME_ROLL.0,
+        value = NO_TIME_ROLL.1
+    )]
+    SinkRetention(String),
     /// A step scheduled a wake (timer), but its fold has no wake handler.
     #[error(
         "a step calls `wake_at`, but its fold has no wake handler: declare it with `Stage::fold_with_wakes`"

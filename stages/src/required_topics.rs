@@ -9,6 +9,7 @@ use keyway::for_stages::create_topic;
 
 use crate::application::Application;
 use crate::error::{Fault, StageError};
+use crate::sink_retention::NO_TIME_ROLL;
 use crate::stage::{Logic, Stage};
 use crate::topics;
 
@@ -18,7 +19,8 @@ use crate::topics;
 pub struct RequiredTopic {
     /// The topic's name in the cluster.
     pub name: String,
-    /// The topic configs that it must have.
+    /// The topic configs that it must have. A sink's `segment.ms` keeps retention from deleting emissions with old timestamps.
+    /// Leave that one out of a sink that you compact, since only rolled segments are compacted.
     pub settings: Vec<(&'static str, &'static str)>,
     /// The topics whose partition count it must have: a changelog's source, or the other sources of a merge.
     pub co_partitioned_with: Vec<String>,
@@ -77,6 +79,15 @@ impl Application {
                         .for_each(|other| co_partition(topic, other));
                 });
             }
+        }
+        // The writer may run in another process, which finds the topic created.
+        let sinks = self.stages.iter().flat_map(|stage| &stage.sinks);
+        for sink in sinks {
+            change(sink, &|topic| {
+                if !topic.settings.contains(&NO_TIME_ROLL) {
+                    topic.settings.push(NO_TIME_ROLL);
+                }
+            });
         }
         topics.into_values().collect()
     }

@@ -43,9 +43,7 @@ impl Application {
         // Build all engines first, so that none starts if any is invalid.
         let mut built = Vec::new();
         for stage in self.enabled_stages() {
-            let wiring = Wiring::new(&self, stage, &Clock::System, |changelog| {
-                metadata[changelog]
-            });
+            let wiring = Wiring::new(&self, stage, &Clock::System, &metadata);
             let keyway = wiring.builder(&self, stage, client, cores)?.build();
             built.push((
                 keyway.map_err(|error| StageError::new(&wiring.group, error))?,

@@ -66,6 +66,8 @@ impl<K: Codec, V: Codec> Topic<K, V> {
 
     /// Like [`send`](Self::send), with the message's time and headers. To re-key or convert it, use [`Message::map`] first.
     ///
+    /// An old time needs the sink's [settings](crate::RequiredTopic::settings), or the stage stops.
+    ///
     /// The headers `__key_schema_id` and `__value_schema_id` stay only if the key or the value encodes to the same bytes.
     #[doc(alias("copy", "repartition"))]
     pub fn forward(&self, message: Message<K::Output, V::Output>) -> Emission {

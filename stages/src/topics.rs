@@ -11,6 +11,7 @@ use keyway::group::{Group, GroupError, OpenTransactions};
 
 use crate::application::Application;
 use crate::error::{Fault, StageError};
+use crate::sink_retention::max_emission_age;
 use crate::stage::Stage;
 
 /// The timeout of each request: as long as the engine waits for a commit.
@@ -38,6 +39,14 @@ pub(crate) struct ChangelogMetadata {
     pub(crate) tombstone_retention: Duration,
 }
 
+/// What the stages need to know of their topics, by the declared names.
+#[derive(Debug, Default)]
+pub(crate) struct TopicMetadata {
+    pub(crate) changelogs: BTreeMap<&'static str, ChangelogMetadata>,
+    /// The [`max_emission_age`] of each sink that has one.
+    pub(crate) max_ages: BTreeMap<&'static str, i64>,
+}
+
 /// Opens an admin client for requests about topics.
 pub(crate) fn open(application: &Application, client: &ClientConfig) -> Result<Group, StageError> {
     let mut client = client.clone();
@@ -57,15 +66,12 @@ pub(crate) fn open(application: &Application, client: &ClientConfig) -> Result<G
     group.map_err(|error| StageError::new(&application.name, error))
 }
 
-/// Validates the topics of the stages that run. Returns each changelog's metadata, by its declared name.
-pub(crate) fn check(
-    application: &Application,
-    group: &Group,
-) -> Result<BTreeMap<&'static str, ChangelogMetadata>, StageError> {
+/// Validates the topics of the stages that run.
+pub(crate) fn check(application: &Application, group: &Group) -> Result<TopicMetadata, StageError> {
     let failed = |fault: Fault| StageError::new(&application.name, fault);
     let cluster = retry_missing(PROPAGATION_TIMEOUT, || Topics::fetch(application, group));
     let cluster = cluster.map_err(failed)?;
-    let mut metadata = BTreeMap::new();
+    let mut metadata = TopicMetadata::default();
     for stage in application.enabled_stages() {
         let failed = |fault| StageError::new(&application.group(stage), fault);
         cluster.check_merge(stage).map_err(failed)?;
@@ -73,11 +79,17 @@ pub(crate) fn check(
             if logic.has_wake_handler() {
                 cluster.check_wakes(source).map_err(failed)?;
             }
-            metadata.insert(
+            metadata.changelogs.insert(
                 changelog,
                 cluster.changelog(source, changelog).map_err(failed)?,
             );
         }
+    }
+    let sinks = application.enabled_stages().flat_map(|stage| &stage.sinks);
+    for sink in BTreeSet::from_iter(sinks.copied()) {
+        let topic = application.topic(sink);
+        let max_age = max_emission_age(|name| cluster.setting(&topic, name));
+        metadata.max_ages.extend(max_age.map(|age| (sink, age)));
     }
     Ok(metadata)
 }

@@ -24,7 +24,7 @@ use crate::logic::{Handler, LogicError};
 use crate::stage::{Logic, Order, Stage};
 use crate::time::{Clock, Ticks, scheduled_wake_time};
 use crate::topic::Emission;
-use crate::topics::ChangelogMetadata;
+use crate::topics::TopicMetadata;
 
 /// A stage's runtime state, for the lifetime of one engine.
 pub(crate) struct Wiring {
@@ -32,13 +32,20 @@ pub(crate) struct Wiring {
     pub(crate) group: String,
     /// The sources by their names in the cluster. A stage has few, so a linear search beats a hash map.
     sources: Vec<(Arc<str>, Source)>,
-    /// Each sink's declared name and its name in the cluster.
-    sinks: Vec<(&'static str, Arc<str>)>,
+    sinks: Vec<Sink>,
     clock: Clock,
     /// The stage's first error, kept in typed form because the engine carries only its text.
     pub(crate) error: OnceLock<StageError>,
     /// Set once the source of a fold was seen with more partitions. Nothing is committed afterwards.
     pub(crate) repartitioned: OnceLock<StageError>,
+}
+
+struct Sink {
+    declared: &'static str,
+    /// The name in the cluster.
+    topic: Arc<str>,
+    /// The age in milliseconds beyond which the topic's retention would delete an emission.
+    max_age: Option<i64>,
 }
 
 enum Source {
@@ -52,7 +59,7 @@ impl Wiring {
         application: &Application,
         stage: &Stage,
         clock: &Clock,
-        metadata: impl Fn(&str) -> ChangelogMetadata,
+        metadata: &TopicMetadata,
     ) -> Arc<Self> {
         let wire = |(source, logic): &(&str, Logic)| {
             let wired = match logic.clone() {
@@ -61,18 +68,22 @@ impl Wiring {
                 Logic::Fold { changelog, logic } => Source::Fold(Fold::new(
                     application,
                     changelog,
-                    metadata(changelog),
+                    metadata.changelogs[changelog],
                     logic,
                 )),
             };
             (application.topic(source), wired)
         };
-        let sinks = stage.sinks.iter();
+        let sinks = stage.sinks.iter().map(|&declared| Sink {
+            declared,
+            topic: application.topic(declared),
+            max_age: metadata.max_ages.get(declared).copied(),
+        });
         Arc::new(Self {
             stage: stage.name.clone(),
             group: application.group(stage),
             sources: stage.sources.iter().map(wire).collect(),
-            sinks: sinks.map(|sink| (*sink, application.topic(sink))).collect(),
+            sinks: sinks.collect(),
             clock: clock.clone(),
             error: OnceLock::new(),
             repartitioned: OnceLock::new(),
@@ -192,11 +203,19 @@ impl Wiring {
     fn outputs(&self, emissions: Vec<Emission>) -> Result<Vec<Output>, LogicError> {
         let mut outputs = Vec::with_capacity(emissions.len());
         for emission in emissions {
-            let Some((_, topic)) = self.sinks.iter().find(|(sink, _)| *sink == emission.topic)
+            let Some(sink) = self
+                .sinks
+                .iter()
+                .find(|sink| sink.declared == emission.topic)
             else {
                 return Err(Fault::UndeclaredSink(emission.topic).into());
             };
-            outputs.push(emission.into_output(Arc::clone(topic))?);
+            if let Some((max_age, timestamp)) = sink.max_age.zip(emission.timestamp)
+                && self.clock.now().saturating_sub(timestamp) > max_age
+            {
+                return Err(Fault::SinkRetention(sink.topic.to_string()).into());
+            }
+            outputs.push(emission.into_output(Arc::clone(&sink.topic))?);
         }
         Ok(outputs)
     }

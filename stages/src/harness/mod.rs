@@ -19,7 +19,7 @@ use crate::error::StageError;
 use crate::stage::Stage;
 use crate::time::{Clock, whole_millis};
 use crate::topic::Emission;
-use crate::topics::{ChangelogMetadata, DEFAULT_TOMBSTONE_RETENTION};
+use crate::topics::{ChangelogMetadata, DEFAULT_TOMBSTONE_RETENTION, TopicMetadata};
 use crate::wiring::Wiring;
 
 /// After this many rounds of timers (ticks and wakes) without the clock advancing, the harness assumes an endless loop.
@@ -220,7 +220,7 @@ impl Harness {
     #[track_caller]
     fn start(&mut self, stage: &Stage) -> Arc<Wiring> {
         let clock = Clock::Test(Arc::clone(&self.clock));
-        let metadata = |changelog: &str| {
+        let metadata_of = |changelog: &str| {
             let id = self.cluster.topic_id(&self.application.topic(changelog));
             ChangelogMetadata {
                 partitions: self.partitions as usize,
@@ -228,7 +228,12 @@ impl Harness {
                 tombstone_retention: DEFAULT_TOMBSTONE_RETENTION,
             }
         };
-        let wiring = Wiring::new(&self.application, stage, &clock, metadata);
+        let changelogs = stage.folds().map(|(_, name, _)| (name, metadata_of(name)));
+        let metadata = TopicMetadata {
+            changelogs: changelogs.collect(),
+            ..TopicMetadata::default()
+        };
+        let wiring = Wiring::new(&self.application, stage, &clock, &metadata);
         // One call at a time, so that a test's order does not depend on the machine.
         let builder = wiring.builder(&self.application, stage, &ClientConfig::new(), 1);
         let started = self.cluster.start(or_panic(builder));

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use keyway::causality::TopicId;
 use keyway::group::{Group, OpenTransactions};
-use rdkafka::admin::{AdminOptions, NewPartitions, NewTopic, TopicReplication};
+use rdkafka::admin::{
+    AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
+};
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::metadata::MetadataPartition;
@@ -154,6 +156,27 @@ impl Cluster {
             .then_some(())
         });
         self.await_logs(name, partitions);
+    }
+
+    /// Replaces all of a topic's configs, and waits until a broker reports them.
+    pub fn replace_topic_config(&self, topic: &str, config: &[(&str, &str)]) {
+        let mut altered = AlterConfig::new(ResourceSpecifier::Topic(topic));
+        altered.entries.extend(config.iter().copied());
+        let options = AdminOptions::new().request_timeout(Some(WAIT_TIMEOUT));
+        let results = blocking::wait_for(self.admin.alter_configs([&altered], &options));
+        for result in results.expect("a response") {
+            result.expect("the broker accepts the configs");
+        }
+        wait::until("the new configs", WAIT_TIMEOUT, || {
+            let described = self.admin.describe_configs([&altered.specifier], &options);
+            let described = blocking::wait_for(described).ok()?.pop()?.ok()?;
+            let has = |(name, value): &(&str, &str)| {
+                described
+                    .get(name)
+                    .is_some_and(|entry| entry.value.as_deref() == Some(*value))
+            };
+            config.iter().all(has).then_some(())
+        });
     }
 
     /// Deletes the records below `before`, which becomes the log start offset.

@@ -1,0 +1,93 @@
+//! Keeps a sink's retention from deleting emissions that have old timestamps, as [`forward`](crate::Topic::forward) gives them.
+//!
+//! Kafka deletes a segment once its *largest* timestamp is older than `retention.ms` (`UnifiedLog`). A transaction's commit
+//! marker has the current time, so it protects the old records in its segment. But a segment is rolled before a batch whose
+//! timestamp is more than `segment.ms` after that of its first (`LogSegment::shouldRoll`). The marker then starts a new
+//! segment, and the next retention check deletes the records.
+//!
+//! ```text
+//!   default segment.ms:   [ old old old ] [ marker ]      the first segment has expired
+//!   huge segment.ms:      [ old old old marker ]          it expires `retention.ms` after the commit
+//! ```
+//!
+//! Such a topic does not grow for ever. Segments still roll at `segment.bytes`, and the active one is deleted too once it has
+//! expired. So a partition exceeds its retention by at most one segment.
+//!
+//! One gap remains: a retention check may find an otherwise empty partition between its first records and their marker.
+
+use std::time::Duration;
+
+use crate::time::whole_millis;
+
+/// The topic config with which segments never roll by time. The value is Java's `Long.MAX_VALUE`.
+pub(crate) const NO_TIME_ROLL: (&str, &str) = ("segment.ms", "9223372036854775807");
+
+/// The min time that an emission's readers get, unless a tenth of the retention is shorter.
+const MIN_REMAINING: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Returns the max age in milliseconds of an emission that a topic with these configs keeps for its readers. `None` if it keeps
+/// any, or a config is unknown.
+pub(crate) fn max_emission_age(setting: impl Fn(&str) -> Option<String>) -> Option<i64> {
+    let millis = |name| setting(name)?.trim().parse::<i64>().ok();
+    let segment = millis("segment.ms").filter(|millis| *millis < i64::MAX)?;
+    let retention = millis("retention.ms").filter(|millis| *millis >= 0)?;
+    let expires = setting("cleanup.policy")?.contains("delete")
+        && setting("message.timestamp.type")? == "CreateTime";
+    let remaining = whole_millis(MIN_REMAINING).min(retention / 10);
+    expires.then(|| segment.max(retention - remaining))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 86_400_000;
+
+    /// Returns the max age with Kafka's defaults, apart from these changes. An empty value can't be read.
+    fn max_age(changes: &[(&str, &str)]) -> Option<i64> {
+        let defaults = [
+            ("segment.ms", "604800000"),
+            ("retention.ms", "604800000"),
+            ("cleanup.policy", "delete"),
+            ("message.timestamp.type", "CreateTime"),
+        ];
+        max_emission_age(|wanted| {
+            let (_, value) = changes
+                .iter()
+                .chain(&defaults)
+                .find(|(name, _)| *name == wanted)?;
+            (!value.is_empty()).then(|| (*value).to_owned())
+        })
+    }
+
+    #[test]
+    fn old_records_need_a_marker_or_remaining_retention() {
+        assert_eq!(max_age(&[]), Some(7 * DAY));
+        assert_eq!(
+            max_age(&[("cleanup.policy", "compact,delete")]),
+            Some(7 * DAY)
+        );
+        assert_eq!(max_age(&[("retention.ms", "1000")]), Some(7 * DAY));
+        assert_eq!(max_age(&[("retention.ms", "2592000000")]), Some(29 * DAY));
+        assert_eq!(
+            max_age(&[("retention.ms", "1000"), ("segment.ms", "1")]),
+            Some(900)
+        );
+    }
+
+    #[test]
+    fn safe_or_unknown_settings_have_no_limit() {
+        for change in [
+            NO_TIME_ROLL,
+            ("retention.ms", "-1"),
+            ("cleanup.policy", "compact"),
+            ("message.timestamp.type", "LogAppendTime"),
+            ("segment.ms", ""),
+            ("retention.ms", ""),
+            ("cleanup.policy", ""),
+            ("message.timestamp.type", ""),
+        ] {
+            assert_eq!(max_age(&[change]), None, "{change:?}");
+        }
+    }
+}
