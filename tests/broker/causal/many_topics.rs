@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 
 use keyway::causality::sections_of;
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
-use keyway::{Assigned, Engine, Keyway, Retry, Rider, RiderState, StartAt, TroubleKind};
+use keyway::{
+    Assigned, Engine, Keyway, Retry, Rider, RiderState, StartAt, TopicPartition, TroubleKind,
+};
 use keyway_rider::descriptor::StateDescriptor;
 use keyway_tests::cluster::Config;
 use keyway_tests::{released, telemetry};
@@ -42,6 +44,8 @@ struct Wide<'c> {
     topics: Vec<String>,
     partitions: i32,
     rider_bytes: usize,
+    /// True if the counts come from a supplier, instead of a rider state.
+    has_supplier: bool,
 }
 
 /// One partition's commit.
@@ -69,6 +73,7 @@ impl<'c> Wide<'c> {
             topics,
             partitions,
             rider_bytes,
+            has_supplier: false,
         }
     }
 
@@ -90,6 +95,8 @@ impl<'c> Wide<'c> {
     fn start(&self, mode: CommitMode) -> (Engine, Arc<Mutex<Vec<Option<u8>>>>) {
         let (restored, bytes) = (Arc::new(Mutex::new(Vec::new())), self.rider_bytes);
         let journal = Arc::clone(&restored);
+        let done = Arc::new(Mutex::new(BTreeSet::new()));
+        let handled = Arc::clone(&done);
         let builder = Keyway::builder(self.cluster.client())
             .group(&self.group)
             .topics(&self.topics)
@@ -98,18 +105,36 @@ impl<'c> Wide<'c> {
             .revoke_wait(Duration::from_secs(120))
             .retry(Retry::every(Duration::from_secs(3_600)))
             .causal(Causal::default())
-            .rider_state(move |assigned: &Assigned| {
-                let done = first_byte(&assigned.rider);
-                journal.lock().expect("no panic").push(done);
-                Count {
-                    done: done.unwrap_or(0),
-                    bytes,
-                }
+            .on_assigned(move |it| {
+                journal
+                    .lock()
+                    .expect("no panic")
+                    .push(first_byte(&it.rider))
             })
-            .handler(|record: &Record| match record.key() {
+            .handler(move |record: &Record| match record.key() {
                 Some(b"stuck") => Outcome::Failed("stuck".into()),
-                _ => Outcome::done_with(()),
+                _ => {
+                    let partition = TopicPartition::new(record.topic(), record.partition());
+                    handled.lock().expect("no panic").insert(partition);
+                    Outcome::done_with(())
+                }
             });
+        let builder = if self.has_supplier {
+            builder.rider(move |commit| {
+                let is_done = done.lock().expect("no panic").contains(&commit.partition);
+                Some(vec![
+                    first_byte(&commit.rider)
+                        .unwrap_or(0)
+                        .max(is_done.into());
+                    bytes
+                ])
+            })
+        } else {
+            builder.rider_state(move |assigned: &Assigned| Count {
+                done: first_byte(&assigned.rider).unwrap_or(0),
+                bytes,
+            })
+        };
         let engine = builder.build().expect("valid").start().expect("it starts");
         (engine, restored)
     }
@@ -282,12 +307,31 @@ fn has_lost_riders(engine: &Engine) -> bool {
         .any(|it| it.kind == TroubleKind::CommitTooLarge)
 }
 
+#[test]
+#[ignore = "brokers"]
+fn no_state_is_dropped_for_a_request() {
+    let cluster = with_small_requests();
+    let wide = Wide::new(&cluster, 6, 10, 2_000);
+    wide.post(&wide.topics);
+    let (engine, _) = wide.start(crate::COMMIT_MODES[0]);
+    wait::until("the remedy", WAIT_TIMEOUT, || {
+        let logged = telemetry::logged(&["WARN", &wide.group, "max.message.bytes"]);
+        (!logged.is_empty()).then_some(())
+    });
+    assert!(!has_lost_riders(&engine));
+    assert!(wide.stored().iter().all(|it| it.count.is_some()));
+    engine.abandon();
+}
+
 /// All riders together exceed a request. The first commit has to store every shard at once, and later ones don't.
 #[test]
 #[ignore = "brokers"]
 fn only_progress_needs_one_request() {
     let cluster = with_small_requests();
-    let wide = Wide::new(&cluster, 6, 10, 2_000);
+    let wide = Wide {
+        has_supplier: true,
+        ..Wide::new(&cluster, 6, 10, 2_000)
+    };
     let (engine, _) = wide.start(crate::COMMIT_MODES[0]);
     wait::until("the trouble", WAIT_TIMEOUT, || {
         has_lost_riders(&engine).then_some(())
