@@ -138,8 +138,7 @@ struct Topics<'a> {
     application: &'a Application,
     group: &'a Group,
     partitions: BTreeMap<Arc<str>, usize>,
-    /// False once a topic config request has timed out, as happens with a mock broker. Each further request would also
-    /// wait for its whole timeout.
+    /// False once a topic config request has timed out. Each further request would also wait for its whole timeout.
     can_read_settings: Cell<bool>,
 }
 
@@ -241,7 +240,7 @@ impl<'a> Topics<'a> {
             tombstone_retention: DEFAULT_TOMBSTONE_RETENTION,
         };
         let is_durable = self.application.stores.is_durable();
-        // A mock broker answers this request no more than one for settings.
+        // After a timeout of the settings, this request would time out too.
         if is_durable || self.can_read_settings.get() {
             metadata.id = self.group.topic_id(&changelog)?.map(|id| id.bytes());
         }

@@ -276,6 +276,10 @@ impl AdminClient {
         name: &str,
         timeout: Duration,
     ) -> Result<Option<String>, ClientError> {
+        // The mock broker never responds to this request.
+        if self.group.is_mock_cluster() {
+            return Ok(None);
+        }
         Ok(self.group.topic_settings(topic, timeout)?.remove(name))
     }
 

@@ -10,6 +10,15 @@ fn admin(config: &ClientConfig) -> AdminClient {
 }
 
 #[test]
+fn mock_broker_has_no_topic_settings() {
+    let broker = broker(1);
+    let admin = admin(&properties(&broker));
+    admin.partitions(WAIT_TIMEOUT).expect("a response");
+    let setting = admin.topic_setting(TOPIC, "retention.ms", WAIT_TIMEOUT);
+    assert_eq!(setting, Ok(None));
+}
+
+#[test]
 fn lists_and_commits_without_joining() {
     let broker = broker(3);
     broker.create_topic("another", 1).expect("created");
