@@ -111,9 +111,9 @@ pub enum Fault {
         "a record was emitted to `{0}`, which is not a sink of the stage: declare it with `Stage::sink`"
     )]
     UndeclaredSink(&'static str),
-    /// An emission's timestamp is so old that the retention of this sink would delete it before it is read. It was not sent.
+    /// An emission's timestamp is so old that the retention of this sink can delete it before it is read. It was not sent.
     #[error(
-        "the retention of `{0}` would delete an emission before it is read, because its timestamp is old: set {name}={value} on that topic, and start the stage again. If the sink is compacted, set cleanup.policy=compact or retention.ms=-1 instead",
+        "the retention of `{0}` can delete an emission before it is read, because its timestamp is old: set {name}={value} on that topic, and start the stage again. If the sink is compacted, set cleanup.policy=compact or retention.ms=-1 instead",
         name = NO_TIME_ROLL.0,
         value = NO_TIME_ROLL.1
     )]

@@ -44,7 +44,7 @@ struct Sink {
     declared: &'static str,
     /// The name in the cluster.
     topic: Arc<str>,
-    /// The age in milliseconds beyond which the topic's retention would delete an emission.
+    /// The age in milliseconds beyond which the topic's retention can delete an emission.
     max_age: Option<i64>,
 }
 

@@ -328,7 +328,9 @@ impl ChildPool {
                 Err(if self.has_responded_once() {
                     error.into()
                 } else {
-                    CallFailure::Stop(error)
+                    CallFailure::Stop(format!(
+                        "{error}. No child has worked in this run: fix its responses, or pass this record with `keyway group complete`"
+                    ))
                 })
             }
         }
