@@ -29,10 +29,15 @@ const MIN_REMAINING: Duration = Duration::from_secs(24 * 60 * 60);
 /// any, or a config is unknown.
 pub(crate) fn max_emission_age(setting: impl Fn(&str) -> Option<String>) -> Option<i64> {
     let millis = |name| setting(name)?.trim().parse::<i64>().ok();
-    let segment = millis("segment.ms").filter(|millis| *millis < i64::MAX)?;
+    let policy = setting("cleanup.policy")?;
+    // A compacted topic also rolls a segment once its first record is due for compaction (`LogConfig::maxSegmentMs`).
+    let compaction_lag = policy
+        .contains("compact")
+        .then(|| millis("max.compaction.lag.ms"));
+    let segment = millis("segment.ms")?.min(compaction_lag.flatten().unwrap_or(i64::MAX));
+    let segment = (segment < i64::MAX).then_some(segment)?;
     let retention = millis("retention.ms").filter(|millis| *millis >= 0)?;
-    let expires = setting("cleanup.policy")?.contains("delete")
-        && setting("message.timestamp.type")? == "CreateTime";
+    let expires = policy.contains("delete") && setting("message.timestamp.type")? == "CreateTime";
     let remaining = whole_millis(MIN_REMAINING).min(retention / 10);
     expires.then(|| segment.max(retention - remaining))
 }
@@ -73,6 +78,18 @@ mod tests {
             max_age(&[("retention.ms", "1000"), ("segment.ms", "1")]),
             Some(900)
         );
+    }
+
+    #[test]
+    fn compaction_lag_rolls_segments_too() {
+        let lag = ("max.compaction.lag.ms", "86400000");
+        let compacted = ("cleanup.policy", "compact,delete");
+        assert_eq!(
+            max_age(&[NO_TIME_ROLL, lag, compacted]),
+            Some(7 * DAY - 7 * DAY / 10)
+        );
+        assert_eq!(max_age(&[NO_TIME_ROLL, compacted]), None);
+        assert_eq!(max_age(&[NO_TIME_ROLL, lag]), None);
     }
 
     #[test]
