@@ -17,6 +17,8 @@ const LIMIT_CHARS: usize = 256;
 const MAX_BYTES: usize = 189;
 /// More than a map within that limit can cover.
 const RECORDS: u64 = 4_000;
+/// More than a partition without space for a map completes, since it stops at its first waiting record.
+const BEYOND_SERIAL: u64 = 20;
 
 const MODES: [CommitMode; 2] = [
     CommitMode::Periodic(SECOND),
@@ -173,10 +175,29 @@ fn restored_map_keeps_its_space() {
 }
 
 #[test]
+fn restored_map_without_space_waits_quietly() {
+    let service = Service::default();
+    let mut engine = with_backlog(java(service.stateless()));
+    let before = stored(&engine);
+    engine
+        .restart_as(java(service.counting(|_, _| 150)))
+        .expect("valid");
+    assert!(engine.advance(300 * SECOND).ended().is_none());
+    assert!(engine.status().health.is_ready() && is_map_full(&mut engine));
+    assert_eq!(stored(&engine), before);
+}
+
+#[test]
+fn growth_margin_leaves_javas_map_space() {
+    let mut engine = with_backlog(java(Service::default().counting(|_, _| MAX_BYTES - 18)));
+    assert!(completed(&mut engine) > BEYOND_SERIAL);
+}
+
+#[test]
 fn adaptive_state_leaves_javas_map_space() {
     let builder = Service::default().counting(|_, max_bytes| max_bytes);
     let mut engine = with_backlog(java(builder));
-    assert!(completed(&mut engine) > 100);
+    assert!(completed(&mut engine) > BEYOND_SERIAL);
     assert_eq!(stored(&engine).1, Some(completed(&mut engine)));
 }
 
@@ -214,8 +235,14 @@ fn java(builder: Builder) -> Builder {
 
 #[test]
 fn outgrown_state_waits_for_a_shorter_map() {
-    let changes: [fn(Builder) -> Builder; 2] = [|it| it, |it| it.causal(Causal::default())];
-    for change in changes {
+    for is_causal in [false, true] {
+        let change = |it: Builder| {
+            if is_causal {
+                it.causal(Causal::default())
+            } else {
+                it
+            }
+        };
         for (mode, recovers) in MODES.into_iter().flat_map(|it| [(it, true), (it, false)]) {
             let (service, case) = (Service::default(), format!("{mode:?}"));
             let (mut engine, before) =
@@ -225,8 +252,11 @@ fn outgrown_state_waits_for_a_shorter_map() {
                 service.assert_recovers(&mut engine, &case);
             } else {
                 let ended = engine.advance(100 * SECOND).ended();
-                assert!(
-                    matches!(ended, Some(Err(StopReason::CommitTooLarge { .. }))),
+                let has_stopped = matches!(ended, Some(Err(StopReason::CommitTooLarge { .. })));
+                let holds_others = is_causal || matches!(mode, CommitMode::Transactional(_));
+                assert_eq!(
+                    (has_stopped, ended.is_some()),
+                    (holds_others, holds_others),
                     "{case}: {ended:?}"
                 );
                 assert_eq!(stored(&engine), before, "{case}");

@@ -85,6 +85,10 @@ impl PartitionRider {
         self.rewrite = Rewrite::Required;
     }
 
+    pub(crate) fn cancel_rewrite(&mut self) {
+        self.rewrite = Rewrite::NotRequired;
+    }
+
     pub(crate) fn owes_rewrite(&self) -> bool {
         self.rewrite != Rewrite::NotRequired
     }

@@ -4,7 +4,7 @@
 //! late, while a backlog can fill an empty state and the map within one interval. The map therefore leaves space for growth.
 
 use keyway_offsets::Limits;
-use keyway_rider::{MapFormat, most_bytes};
+use keyway_rider::most_bytes;
 
 /// The number of sizes after which the growth is known: that of the restored rider, and those of two commits. An
 /// assignment's first commit can follow its first record, so it says little.
@@ -35,16 +35,12 @@ impl StateSize {
         self.measurements >= SIZES_UNTIL_SETTLED
     }
 
-    /// Returns the bytes to leave for the state in the next commit. Until its growth is known, that is up to half of the
-    /// metadata, which in the compact format is enough for any rider.
-    pub(crate) fn expected_bytes(&self, format: MapFormat, broker: &Limits) -> usize {
-        let expected = if self.is_settled() {
+    /// Returns the bytes that the state may have in the next commit. Until its growth is known, that is the largest rider.
+    pub(crate) fn expected_bytes(&self, broker: &Limits) -> usize {
+        if self.is_settled() {
             self.bytes.saturating_add(self.growth)
         } else {
-            let cap_chars = format.limits(broker).cap_chars;
-            self.bytes
-                .max(format.alphabet().bytes_within(cap_chars) / 2)
-        };
-        expected.min(most_bytes(broker))
+            most_bytes(broker)
+        }
     }
 }

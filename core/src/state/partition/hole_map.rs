@@ -27,6 +27,7 @@ use keyway_rider::{MapFormat, most_bytes, rider_chars};
 
 use super::Partition;
 use crate::base::{Mutant, mutated};
+use crate::parts::commits::state_size::StateSize;
 
 /// The hole map's length at the last measurement, and the offsets that may start as a result.
 #[derive(Clone, Copy, Debug)]
@@ -200,12 +201,10 @@ impl<P> Partition<P> {
         } else {
             format
         };
-        let mut rider_bytes = with_growth(gate_chars);
-        if let Some(state) = self.rider.state_size() {
-            let state_bytes = with_growth(rider_chars(state.expected_bytes(format, broker)));
-            let max_bytes = text::bytes_within(rider_chars(most_bytes(broker)));
-            rider_bytes = (rider_bytes + state_bytes).min(max_bytes);
-        }
+        let rider_bytes = match self.rider.state_size() {
+            Some(state) => bytes_with_state(gate_chars, state, format, broker),
+            None => with_growth(gate_chars),
+        };
         let limits = limits_beside(rider_bytes, format, broker);
         let (chars, coded_runs) = match format {
             MapFormat::Compact => {
@@ -236,6 +235,23 @@ impl<P> Partition<P> {
             completions_since_measured: 0,
         };
     }
+}
+
+/// Returns the bytes to leave for the gate's rider and a rider state. Their growth gets at most half of the space that they
+/// leave now, so that the map keeps some. In the compact format, that half is enough for the largest rider.
+fn bytes_with_state(
+    gate_chars: usize,
+    state: &StateSize,
+    format: MapFormat,
+    broker: &Limits,
+) -> usize {
+    let expected = with_growth(gate_chars) + with_growth(rider_chars(state.expected_bytes(broker)));
+    let largest = text::bytes_within(rider_chars(most_bytes(broker)));
+    let now = text::bytes_within(gate_chars + rider_chars(state.bytes()));
+    let capacity = format
+        .alphabet()
+        .bytes_within(format.limits(broker).cap_chars);
+    expected.min(largest).min(now.midpoint(capacity))
 }
 
 /// Returns the bytes to leave for a rider of this length in Base64.

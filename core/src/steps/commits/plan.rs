@@ -129,6 +129,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             match &cover {
                 Some(cover) if self.config.transactional && cover.staged.is_empty() => {}
                 Some(_) => self.partitions[slot.index()].overflow = OverflowWatch::default(),
+                None if rider_only && self.drop_state_rewrite(slot) => {}
                 None if reason == CommitReason::Periodic => self.check_overflow(slot, now),
                 None => {}
             }
@@ -184,6 +185,18 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             }
         }
         fits
+    }
+
+    /// Drops the rewrite of a rider state that has no space beside the restored map. Without progress, the stored commit is
+    /// still accurate. Returns false if the partition has no state.
+    fn drop_state_rewrite(&mut self, slot: PartitionSlot) -> bool {
+        let rider = &mut self.partitions[slot.index()].rider;
+        let has_state = rider.state_size().is_some();
+        if has_state {
+            rider.cancel_rewrite();
+            self.commits.clear_pending_commit(slot);
+        }
+        has_state
     }
 
     fn map_budget(&self, slot: PartitionSlot) -> HoleMapBudget {
@@ -270,7 +283,10 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
                 .staged_records
                 .overflowing_chars(finished, &budget)
         } else {
-            Some(budget.chars(&partition.progress()))
+            // A plain commit can wait for its holes at no cost to others, unless they share its consistent cut.
+            self.gate
+                .keeps_cut()
+                .then(|| budget.chars(&partition.progress()))
         };
         let is_active = partition.in_flight > 0 || partition.paused_by_user;
         let version = partition.version();

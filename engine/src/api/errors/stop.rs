@@ -248,11 +248,12 @@ pub enum StopReason {
         /// The offset that the hook asked about.
         offset: i64,
     },
-    /// With transactions or a rider state, a partition's commit exceeds the [metadata limit](crate::Builder::metadata_limit).
+    /// With transactions, or with causal delivery and a rider state, a partition's commit exceeds the [metadata limit](crate::Builder::metadata_limit).
     /// The records that would shorten its hole map are stuck, or don't fit into one transaction. Nothing is lost.
     #[error(
         "the commit of {partition} needs {chars} characters of offset metadata, and the limit is {limit}: raise \
-         `metadata_limit` and the brokers' `offset.metadata.max.bytes` until the partition has caught up"
+         `metadata_limit` and the brokers' `offset.metadata.max.bytes` until the partition has caught up. If it has a \
+         rider state, a smaller one helps too"
     )]
     #[non_exhaustive]
     CommitTooLarge {
