@@ -19,6 +19,21 @@ pub fn split_schema_id(key: &[u8]) -> Option<(u32, &[u8])> {
     }
 }
 
+/// Decodes a record's key for a handler, which gets no type name with it. So a top-level union can be ambiguous.
+pub async fn decode_key(registry: &Registry, record: &Record) -> Result<Option<Decoded>, Reason> {
+    let Some(key) = record.key() else {
+        return Ok(None);
+    };
+    let (id_header, origin) = (
+        wire::id_header(record, Part::Key),
+        (record.topic(), Part::Key),
+    );
+    registry
+        .decode_bytes(key, id_header, Some(origin), false)
+        .await
+        .map(Some)
+}
+
 /// Decodes the value of a record of `topic` that is now in a dead letter.
 pub async fn decode_value(
     registry: &Registry,
@@ -27,6 +42,6 @@ pub async fn decode_value(
     id_header: Option<&[u8]>,
 ) -> Result<Decoded, Reason> {
     registry
-        .decode_bytes(value, id_header, Some((topic, Part::Value)))
+        .decode_bytes(value, id_header, Some((topic, Part::Value)), true)
         .await
 }

@@ -125,6 +125,7 @@ impl Registry {
             bytes,
             wire::id_header(record, part),
             Some((record.topic(), part)),
+            true,
         )
         .await
         .map(Some)
@@ -140,7 +141,7 @@ impl Registry {
     /// If the bytes can't be decoded, or with [`Reason::is_unavailable`] if the registry is down or an ambiguous Avro value
     /// needs a setting.
     pub async fn to_json(&self, bytes: &[u8], id_header: Option<&[u8]>) -> Result<String, Reason> {
-        Ok(self.decode_bytes(bytes, id_header, None).await?.json)
+        Ok(self.decode_bytes(bytes, id_header, None, false).await?.json)
     }
 
     pub(crate) async fn decode_bytes(
@@ -148,13 +149,13 @@ impl Registry {
         bytes: &[u8],
         id_header: Option<&[u8]>,
         origin: Option<(&str, Part)>,
+        reports_type_name: bool,
     ) -> Result<Decoded, Reason> {
         let frame = Frame::parse(bytes, id_header)?;
         let query = Query::of_record(frame.id, origin);
         self.cache.wait(&query).await;
         let options = Options {
-            // `to_json` has no record, and returns only the text.
-            reports_type_name: origin.is_some(),
+            reports_type_name,
             ..self.options()
         };
         self.cache.get(&query)?.to_json(frame, options)

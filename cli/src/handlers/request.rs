@@ -6,7 +6,7 @@ use hyper::header::HeaderValue;
 use keyway::decode::Part;
 use keyway::for_command::looks_framed;
 use keyway::{Header, Outcome, Reason, Record};
-use keyway_registry::for_command::has_key_id_header;
+use keyway_registry::for_command::{decode_key, has_key_id_header};
 use keyway_registry::{Decoded, Registry};
 
 use super::Settings;
@@ -236,22 +236,20 @@ impl Requests {
         let Some(registry) = &self.registry else {
             return Ok(DecodedParts::default());
         };
-        let decode = async |part| {
-            registry
-                .decode(record, part)
-                .await
-                .map_err(|error| undecodable(part, error))
-        };
         let has_framed_key = || record.key().is_some_and(looks_framed) || has_key_id_header(record);
         Ok(DecodedParts {
             key: if self.decodes_keys && has_framed_key() {
-                decode(Part::Key)
-                    .await?
+                decode_key(registry, record)
+                    .await
+                    .map_err(|error| undecodable(Part::Key, error))?
                     .inspect(|_| self.key_schemas.check(record, true))
             } else {
                 None
             },
-            value: decode(Part::Value).await?,
+            value: registry
+                .decode(record, Part::Value)
+                .await
+                .map_err(|error| undecodable(Part::Value, error))?,
         })
     }
 

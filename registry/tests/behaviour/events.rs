@@ -3,6 +3,7 @@
 use keyway::decode::{Decode, Part};
 use keyway::testing::TestRecord;
 use keyway_registry::SchemaId;
+use keyway_registry::for_command::decode_key;
 use serde_json::{Value, json};
 
 use crate::avro::record;
@@ -105,6 +106,14 @@ fn only_ambiguous_value_waits() {
             "{error}"
         );
     }
+    // Nor does the command report that of a key.
+    let keyed = received(TestRecord::new("t", 0).key(framed(2, &[2, 2, 4])));
+    assert!(
+        block_on(decode_key(&registry, &keyed))
+            .unwrap_err()
+            .is_unavailable()
+    );
+    assert!(block_on(registry.decode(&keyed, Part::Key)).is_ok());
     for (payload, json) in [
         (&[0][..], r#"{"event":null}"#),
         (&[6, 2, 4], r#"{"event":{"from":1,"at":2}}"#),
