@@ -85,7 +85,7 @@ impl Server {
 enum Consumer {
     Command(Run),
     Library {
-        engine: Engine,
+        engine: Box<Engine>,
         calls: Arc<AtomicUsize>,
         _runtime: Runtime,
         _broker: MockBroker,
@@ -144,7 +144,7 @@ impl Consumer {
                 .unwrap()
         });
         Self::Library {
-            engine,
+            engine: Box::new(engine),
             calls,
             _runtime: runtime,
             _broker: broker,

@@ -186,7 +186,7 @@ fn records_wait_for_the_schemas_upgrade() {
 fn claim_on_a_backup_from_before_the_upgrade_waits() {
     let ((cluster, schema), receipts) = (set_up(), Receipts::new("n"));
     with_member(&cluster, &schema, ("waiting", &receipts), |_| {
-        pay_and_prune(&cluster, &schema, 1)
+        pay_and_prune(&cluster, &schema, 1);
     });
     let backup = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_7);
     let other_topic = Cluster::in_process("payments", 1).unwrap();

@@ -109,7 +109,7 @@ impl<'c> Wide<'c> {
                 journal
                     .lock()
                     .expect("no panic")
-                    .push(first_byte(&it.rider))
+                    .push(first_byte(&it.rider));
             })
             .handler(move |record: &Record| match record.key() {
                 Some(b"stuck") => Outcome::Failed("stuck".into()),
