@@ -59,7 +59,7 @@ pub fn connector(files: Option<&TlsFiles>) -> Result<Connector, TlsError> {
 /// rustls deprecates this provider because it has no post-quantum key exchange.
 #[allow(deprecated, reason = "ring needs only a C compiler to build")]
 fn ring() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 /// Like [`connector`]. If the client's key is of an unsupported kind and `on_unsupported_key` accepts that, the connector has

@@ -165,18 +165,16 @@ fn first_dead_letter_fires_alert() {
     );
 }
 
-/// Runs `test` with a thread-local Prometheus exporter for each supported version of `metrics`, and returns what the
-/// exporters render.
-fn render_exporters(test: impl FnOnce()) -> [String; 2] {
-    let today = PrometheusBuilder::new().build_recorder();
-    let before = metrics_exporter_prometheus_018::PrometheusBuilder::new().build_recorder();
-    metrics_025::with_local_recorder(&today, || metrics::with_local_recorder(&before, test));
-    [today.handle().render(), before.handle().render()]
+/// Runs `test` with a thread-local Prometheus exporter, and returns what it renders.
+fn render_exporter(test: impl FnOnce()) -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&recorder, test);
+    recorder.handle().render()
 }
 
 #[test]
 fn exporters_have_all_metrics_per_engine() {
-    let texts = render_exporters(|| {
+    let text = render_exporter(|| {
         for (name, records) in [("one", 1), ("two", 2)] {
             let mut engine = in_memory_engine(|builder| {
                 builder
@@ -192,32 +190,27 @@ fn exporters_have_all_metrics_per_engine() {
             assert_eq!(own.contains("\"one\""), name == "one");
         }
     });
-    for text in texts {
-        // An in-memory log has no brokers. The next test covers their two metrics. Nothing was lost.
-        assert_eq!(
-            missing_metrics(&text),
-            [
-                keyway::metrics::METADATA_LOSSES,
-                keyway::metrics::CLIENT_THROTTLED,
-                keyway::metrics::CLIENT_ROUND_TRIP
-            ]
-        );
-        for (name, records) in [("one", 1.0), ("two", 2.0)] {
-            let of = |series| series_value(&text, &format!("keyway_{series}engine=\"{name}\"}}"));
-            assert_eq!(of("records_completed_total{"), records);
-            assert_eq!(of("attempt_duration_seconds_count{topic=\"t\","), records);
-            assert_eq!(of("dead_letters_total{"), 0.0);
-        }
-        check_metrics(&text);
+    // An in-memory log has no brokers. The next test covers their two metrics. Nothing was lost.
+    assert_eq!(
+        missing_metrics(&text),
+        [
+            keyway::metrics::METADATA_LOSSES,
+            keyway::metrics::CLIENT_THROTTLED,
+            keyway::metrics::CLIENT_ROUND_TRIP
+        ]
+    );
+    for (name, records) in [("one", 1.0), ("two", 2.0)] {
+        let of = |series| series_value(&text, &format!("keyway_{series}engine=\"{name}\"}}"));
+        assert_eq!(of("records_completed_total{"), records);
+        assert_eq!(of("attempt_duration_seconds_count{topic=\"t\","), records);
+        assert_eq!(of("dead_letters_total{"), 0.0);
     }
+    check_metrics(&text);
 }
 
 #[test]
 fn real_client_metrics_are_complete_and_valid() {
     telemetry::keep();
-    let exporter = PrometheusBuilder::new()
-        .install_recorder()
-        .expect("no other recorder of this version is installed");
     let world = World::filled(100);
     let odd = "a \"b\"\n\\";
     let run = world.start(|builder| {
@@ -240,10 +233,10 @@ fn real_client_metrics_are_complete_and_valid() {
         text.contains(r#"protocol="classic",exported_group="mine",_st_name="a \"b\"\n\\"} 1"#),
         "{text}"
     );
-    wait::until("the same metrics in both recorders", WAIT_TIMEOUT, || {
+    wait::until("the round trip in the recorder", WAIT_TIMEOUT, || {
         let round_trip =
             telemetry::gauge(keyway::metrics::CLIENT_ROUND_TRIP, &format!("1,mine,{odd}"));
-        (round_trip > Some(0.0) && is_complete_text(&exporter.render())).then_some(())
+        (round_trip > Some(0.0)).then_some(())
     });
     run.stop();
 }
@@ -251,7 +244,7 @@ fn real_client_metrics_are_complete_and_valid() {
 #[test]
 fn exporters_get_sampled_histograms() {
     let calls = "keyway_attempt_duration_seconds_count{topic=\"t\"}";
-    let texts = render_exporters(|| {
+    let text = render_exporter(|| {
         let mut engine = in_memory_engine(|builder| builder.handler(|_: &Record| ()));
         engine.feed_all("t", 0, vec![("k", ""); 2_000]).run();
         assert_eq!(
@@ -259,5 +252,5 @@ fn exporters_get_sampled_histograms() {
             2_000.0
         );
     });
-    assert_eq!(texts.map(|text| series_value(&text, calls)), [1_000.0; 2]);
+    assert_eq!(series_value(&text, calls), 1_000.0);
 }

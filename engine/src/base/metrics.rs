@@ -1,16 +1,16 @@
 //! The names of all metrics, with their kinds and labels.
 //!
 //! [`Engine::answer`](crate::Engine::answer) serves them as Prometheus text. They also go through the `metrics` facade,
-//! versions 0.24 and 0.25: install a recorder of your choice, such as `metrics-exporter-prometheus`. A recorder that is
+//! version 0.25: install a recorder of your choice, such as `metrics-exporter-prometheus`. A recorder that is
 //! installed after the engine starts misses earlier counts.
 //!
 //! Values are published four times a second from the engine's own counts. To tell several engines of one process apart, see
 //! [`Builder::metric_label`](crate::Builder::metric_label).
 
 mod claims;
-mod facades;
 mod labels;
 pub(crate) mod names;
+mod recorder;
 pub(crate) mod registry;
 pub(crate) mod series;
 #[cfg(test)]

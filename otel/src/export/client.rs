@@ -34,7 +34,7 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(receiver: &Receiver) -> Result<Self, HttpError> {
         #[allow(deprecated, reason = "ring needs only a C compiler to build")]
-        let ring = rustls::crypto::ring::default_provider().into();
+        let ring = rustls::crypto::aws_lc_rs::default_provider().into();
         let tls =
             ClientConfig::builder_with_provider(ring).with_safe_default_protocol_versions()?;
         let tls = match receiver.url.scheme_str() {

@@ -334,5 +334,5 @@ fn jks_gets_its_conversion() {
 
 #[allow(deprecated, reason = "ring needs only a C compiler to build")]
 fn ring() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::names::{ALL, Kind, METADATA_LOSSES, metric};
 use super::series::Series;
-use super::{Labels, Text, facades};
+use super::{Labels, Text, recorder};
 
 /// All series, keyed by metric name and the values of the metric's own labels.
 type SeriesTable = BTreeMap<(&'static str, Vec<String>), Arc<Series>>;
@@ -94,9 +94,9 @@ impl Registry {
         }
     }
 
-    /// Registers all metrics and series with the recorders again.
+    /// Registers all metrics and series with the recorder again.
     pub(crate) fn register_all(&self) {
-        ALL.iter().for_each(facades::describe);
+        ALL.iter().for_each(recorder::describe);
         for series in self.all_series() {
             series.register();
             series.touch();

@@ -1,10 +1,10 @@
-//! One time series: its value for the engine's own exposition, and its handles in the application's recorders.
+//! One time series: its value for the engine's own exposition, and its handle in the application's recorder.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Text;
-use super::facades::{self, Facade};
 use super::names::{Kind, Metric};
+use super::recorder::RecorderSeries;
 
 #[derive(Debug)]
 pub(crate) struct Series {
@@ -20,25 +20,21 @@ struct State {
     value: f64,
     /// The buckets of a histogram. The last one has no bound.
     buckets: Vec<Bucket>,
-    facades: [Box<dyn Facade>; 2],
+    recorder: RecorderSeries,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     count: u64,
-    /// The fraction of a sample not yet forwarded to the recorders. Carrying it over keeps rare values in proportion.
+    /// The fraction of a sample not yet forwarded to the recorder. Carrying it over keeps rare values in proportion.
     remainder: f64,
 }
 
 impl State {
-    fn forward(&self, value: f64) {
-        self.facades.iter().for_each(|facade| facade.forward(value));
-    }
-
     fn raise_to(&mut self, total: f64) {
         if total > self.value {
             // Recorders count in whole numbers.
-            self.forward(total.floor() - self.value.floor());
+            self.recorder.forward(total.floor() - self.value.floor());
             self.value = total;
         }
     }
@@ -49,7 +45,7 @@ impl Series {
         let state = Mutex::new(State {
             value: 0.0,
             buckets: vec![Bucket::default(); metric.kind.bounds().len() + 1],
-            facades: facades::series(metric.name, &labels),
+            recorder: RecorderSeries::new(metric.name, &labels),
         });
         Self {
             metric,
@@ -63,11 +59,9 @@ impl Series {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gets new handles from the recorders.
+    /// Gets a new handle from the recorder.
     pub(crate) fn register(&self) {
-        for facade in &mut self.lock().facades {
-            facade.register(self.metric.kind);
-        }
+        self.lock().recorder.register(self.metric.kind);
     }
 
     /// Re-sends a gauge's value, or a zero increment for a counter. Some recorders only export series that were written
@@ -75,8 +69,8 @@ impl Series {
     pub(crate) fn touch(&self) {
         let state = self.lock();
         match self.metric.kind {
-            Kind::Counter => state.forward(0.0),
-            Kind::Gauge => state.forward(state.value),
+            Kind::Counter => state.recorder.forward(0.0),
+            Kind::Gauge => state.recorder.forward(state.value),
             Kind::Histogram(_) => {}
         }
     }
@@ -85,7 +79,7 @@ impl Series {
     pub(crate) fn set(&self, value: f64) {
         let mut state = self.lock();
         state.value = value;
-        state.forward(value);
+        state.recorder.forward(value);
     }
 
     /// Adds to a counter.
@@ -100,7 +94,7 @@ impl Series {
         self.lock().raise_to(total as f64);
     }
 
-    /// Records a value `count` times. Only the fraction `share` is forwarded to the recorders, which take one sample
+    /// Records a value `count` times. Only the fraction `share` is forwarded to the recorder, which takes one sample
     /// per call.
     pub(crate) fn record(&self, value: f64, count: u64, share: f64) {
         let mut state = self.lock();
@@ -110,7 +104,7 @@ impl Series {
         bucket.count += count;
         let samples = bucket.remainder + count as f64 * share;
         bucket.remainder = samples.fract();
-        (0..samples as u64).for_each(|_| state.forward(value));
+        (0..samples as u64).for_each(|_| state.recorder.forward(value));
     }
 
     /// Writes the series' lines.

@@ -1,7 +1,7 @@
 //! The rdkafka-only version: one metric and a span, without consumer lag, health probes or a status page.
 
 use keyway::Answer;
-use metrics_025::histogram;
+use metrics::histogram;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 use tracing::{Instrument, info_span};
