@@ -88,12 +88,16 @@ impl Recorder for Capture {
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         let mut counters = COUNTERS.get_or_init(Mutex::default).lock().expect("lock");
-        Counter::from_arc(Arc::clone(counters.entry(series_key(key)).or_default()))
+        Counter::from_arc(Arc::<AtomicU64>::clone(
+            counters.entry(series_key(key)).or_default(),
+        ))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
         let mut gauges = GAUGES.get_or_init(Mutex::default).lock().expect("lock");
-        Gauge::from_arc(Arc::clone(gauges.entry(series_key(key)).or_default()))
+        Gauge::from_arc(Arc::<AtomicU64>::clone(
+            gauges.entry(series_key(key)).or_default(),
+        ))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
