@@ -55,10 +55,6 @@ jobs:
       - run: ./check quick
 
   librdkafka:
-    strategy:
-      fail-fast: false
-      matrix:
-        version: [oldest, newest]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
@@ -66,4 +62,4 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - run: tests/other-librdkafka ${{ matrix.version }}
+      - run: tests/newest-librdkafka

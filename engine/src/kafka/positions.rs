@@ -1,15 +1,9 @@
 //! The position of each assigned partition: the offset of the record to deliver next.
 //!
-//! librdkafka tracks positions too. They are corrected here because of two bugs (2.12.1, batch consume):
+//! librdkafka tracks positions too, but its own lags while a batch is being consumed (2.16.0). A pause at that moment makes
+//! it redeliver the batch's records, which are dropped here ([`Positions::admit`]).
 //!
-//! - **A partition EOF event counts as a record.** The event at offset N moves librdkafka's position to N + 1, and
-//!   librdkafka returns to that position after a pause or a rebalance. The record at N would be skipped. So after each
-//!   pause, partitions at EOF seek back to N ([`Positions::needing_seek`]). If librdkafka has already fetched N + 1, the
-//!   broker responds "out of range", which needs the same seek and is not a lost position ([`Positions::overshot`]).
-//! - **The position lags while a batch is being consumed.** A pause at that moment makes librdkafka redeliver the
-//!   batch's records. They are dropped here ([`Positions::admit`]).
-//!
-//! Two more things need a seek:
+//! Two things need a seek:
 //!
 //! - **Rewound records** ([`Positions::rewind`]), since librdkafka has already delivered them. Until the seek
 //!   completes, the partition's records and EOF events are ignored, since delivering them would skip the rewound
@@ -43,11 +37,9 @@ struct PartitionPosition {
     tp: TopicPartition,
     /// The next offset to deliver. All below it were delivered, or don't exist.
     next: i64,
-    /// True if EOF was reported at `next`, and no record was delivered since.
+    /// True if EOF was reported at `next`, and neither a record nor a pause has followed. During a pause the log may
+    /// grow unseen, and librdkafka reports EOF again after the resume.
     at_eof: bool,
-    /// True if the partition was paused since its last EOF, so the log may have grown unseen. librdkafka reports EOF
-    /// again after a resume.
-    was_paused: bool,
     /// True if librdkafka has to seek to `next`. The partition's records and EOF events are ignored until then.
     needs_seek: bool,
     /// True until the partition delivers a record or EOF. Until then each seek carries the leader epoch, so that
@@ -81,7 +73,6 @@ impl Positions {
                 tp: tp.clone(),
                 next: *offset,
                 at_eof: false,
-                was_paused: false,
                 needs_seek: needs_validation,
                 needs_validation,
                 starting: true,
@@ -204,7 +195,7 @@ impl Positions {
         // An EOF below the position comes from a fetch before a seek.
         if offset >= slot.next && !slot.needs_seek {
             slot.next = offset;
-            (slot.at_eof, slot.was_paused, slot.needs_validation) = (true, false, false);
+            (slot.at_eof, slot.needs_validation) = (true, false);
             slot.stale_log_range = None;
         }
     }
@@ -212,27 +203,14 @@ impl Positions {
     /// Records that these partitions are no longer fetched.
     pub(super) fn paused(&mut self, partitions: &[TopicPartition]) {
         for &index in partitions.iter().filter_map(|tp| self.partitions.get(tp)) {
-            self.slots[index].was_paused = true;
+            self.slots[index].at_eof = false;
         }
     }
 
     /// Returns true if the partition is being fetched, and the last thing that it delivered is EOF.
     pub(super) fn is_caught_up(&self, tp: &TopicPartition) -> bool {
         let slot = self.partitions.get(tp).map(|&index| &self.slots[index]);
-        slot.is_some_and(|slot| slot.at_eof && !slot.was_paused) && !self.is_ignored(tp)
-    }
-
-    /// Returns those of these partitions where librdkafka would skip a record after a pause.
-    pub(super) fn needing_seek<'a>(
-        &self,
-        partitions: impl Iterator<Item = &'a TopicPartition>,
-    ) -> Vec<Start> {
-        partitions
-            .filter_map(|tp| self.partitions.get(tp))
-            .map(|&index| &self.slots[index])
-            .filter(|slot| slot.at_eof || slot.needs_seek)
-            .map(PartitionPosition::start)
-            .collect()
+        slot.is_some_and(|slot| slot.at_eof) && !self.is_ignored(tp)
     }
 
     /// Rewinds the partition, so that everything from `offset` on is redelivered.
@@ -314,12 +292,6 @@ impl Positions {
         self.has_ignored = self.has_ignored && self.partitions.values().any(is_ignored);
     }
 
-    /// Returns the partition's position if it is at EOF and librdkafka, on its own, fetched an `offset` beyond it.
-    pub(super) fn overshot(&self, tp: &TopicPartition, offset: i64) -> Option<Start> {
-        let slot = &self.slots[*self.partitions.get(tp)?];
-        (slot.at_eof && offset > slot.next).then(|| slot.start())
-    }
-
     /// Returns the positions of those of these partitions that are assigned.
     pub(super) fn of(&self, partitions: &[TopicPartition]) -> Vec<Start> {
         let indices = partitions.iter().filter_map(|tp| self.partitions.get(tp));
@@ -332,10 +304,6 @@ impl Positions {
             .values()
             .map(|&index| self.slots[index].start())
             .collect()
-    }
-
-    pub(super) fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
-        self.partitions.keys()
     }
 }
 
@@ -414,24 +382,6 @@ mod tests {
     }
 
     #[test]
-    fn partitions_at_eof_need_seek_after_pause() {
-        let topic = "t".into();
-        let mut positions = Positions::default();
-        positions.set(&[start(0, 0), start(1, 4), start(2, 0)]);
-        positions.end(&tp(0), 0);
-        positions.end(&tp(1), 8);
-        positions.end(&tp(2), 0);
-        positions.admit(&mut records(&topic, &[(2, 0)]), 0);
-        let all = [tp(0), tp(1), tp(2), tp(3)];
-        assert_eq!(
-            positions.needing_seek(all.iter()),
-            [start(0, 0), start(1, 8)]
-        );
-        positions.end(&tp(1), 2);
-        assert_eq!(positions.needing_seek([tp(1)].iter()), [start(1, 8)]);
-    }
-
-    #[test]
     fn rewind_ignores_partition_until_seek() {
         let topic = "t".into();
         let mut positions = Positions::default();
@@ -445,7 +395,6 @@ mod tests {
         positions.end(&tp(0), 4);
         assert!(positions.is_ignored(&tp(0)) && !positions.is_ignored(&tp(1)));
         assert_eq!(positions.pending_seeks(), [start(0, 1)]);
-        assert_eq!(positions.needing_seek([tp(0), tp(1)].iter()), [start(0, 1)]);
 
         positions.seek_done(&[start(0, 1)]);
         assert_eq!(positions.pending_seeks(), []);
@@ -479,18 +428,6 @@ mod tests {
         assert_eq!(positions.pending_seeks(), []);
         positions.set(&[start(0, 3)]);
         assert!(!positions.is_ignored(&tp(0)));
-    }
-
-    #[test]
-    fn only_offset_past_eof_is_overshoot() {
-        let mut positions = Positions::default();
-        positions.set(&[start(0, 500), start(1, 0)]);
-        positions.end(&tp(1), 8);
-        // Neither is an overshoot: a start offset outside the log, or an EOF offset that the log has since lost.
-        assert_eq!(positions.overshot(&tp(0), 500), None);
-        assert_eq!(positions.overshot(&tp(1), 8), None);
-        assert_eq!(positions.overshot(&tp(1), 9), Some(start(1, 8)));
-        assert_eq!(positions.overshot(&tp(2), 9), None);
     }
 
     fn start_with_epoch_bound(partition: i32, offset: i64, end: i64) -> Start {

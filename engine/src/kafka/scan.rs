@@ -57,8 +57,7 @@ pub(crate) enum Polled {
 struct PendingRange {
     /// The next offset to read.
     position: i64,
-    /// A consumer position that must not count as progress: either left over from an earlier scan, until the partition
-    /// has restarted, or the position after an EOF event, which librdkafka 2.12.1 counts as a record.
+    /// The consumer position that an earlier scan left. It stays until the partition has restarted, and is no progress.
     stale_position: Option<i64>,
     /// One past the last offset of the range.
     end: i64,
@@ -341,7 +340,7 @@ impl Scan<'_> {
         }
         // Transaction markers in this poll lie below the EOF offset, and must not count as progress that ends the wait
         // for the transaction.
-        (pending.position, pending.stale_position) = (pending.position.max(at), Some(at + 1));
+        pending.position = pending.position.max(at);
         pending.hidden = Some(HiddenRange {
             at,
             since: Instant::now(),

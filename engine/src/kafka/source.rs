@@ -255,12 +255,9 @@ impl Source {
         if self.is_eager {
             self.positions.clear();
         }
-        // librdkafka paused the retained partitions during the rebalance, so those at EOF need a seek. Newly assigned
-        // partitions are not at EOF yet.
-        let needing_seek = self.positions.needing_seek(self.positions.partitions());
         self.set_positions(starts);
         self.fetch_now(starts.iter().map(|start| &start.tp));
-        self.reposition(&needing_seek)
+        Ok(())
     }
 
     /// Responds to [`SourceEvent::Revoke`] and [`SourceEvent::Lost`]. These partitions deliver nothing afterwards.
@@ -292,8 +289,7 @@ impl Source {
         } else {
             self.positions.remove(partitions);
         }
-        let needing_seek = self.positions.needing_seek(self.positions.partitions());
-        self.reposition(&needing_seek)
+        Ok(())
     }
 
     /// Pauses partitions. librdkafka discards what it has fetched for them, and fetches it again after [`Source::resume`].
@@ -304,8 +300,7 @@ impl Source {
         let list = list_of(partitions)?;
         self.shared.client().pause(&list).map_err(ClientError::of)?;
         self.positions.paused(partitions);
-        let needing_seek = self.positions.needing_seek(partitions.iter());
-        self.reposition(&needing_seek)
+        Ok(())
     }
 
     /// Resumes partitions from where they were paused.

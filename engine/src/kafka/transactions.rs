@@ -274,7 +274,7 @@ impl Producer {
             requests.push(offsets.len() - rest.len()..offsets.len() - tail.len());
             rest = tail;
         }
-        // librdkafka (2.12.1) waits for the coordinator's response without a timeout. If the broker leaves the cluster
+        // librdkafka (2.16.0) waits for the coordinator's response without a timeout. If the broker leaves the cluster
         // meanwhile, the call never returns.
         let sent = self.run_on_thread(step, timeout, on_poll, move |native, deadline| {
             let mut sent = lists.iter().enumerate().map(|(at, list)| {

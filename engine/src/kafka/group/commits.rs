@@ -123,7 +123,7 @@ impl GroupClient {
 
     /// Reads the committed offsets back to find out which partitions were stored.
     ///
-    /// librdkafka (2.12.1) reports the error of one partition for the successful ones too. Call this when `code` may be such
+    /// librdkafka (2.16.0) reports the error of one partition for the successful ones too. Call this when `code` may be such
     /// an error.
     fn find_stored(
         &self,

@@ -1,6 +1,5 @@
 //! The native consumer: created, polled, and destroyed when nothing uses it.
 
-use std::mem::ManuallyDrop;
 use std::ptr::{self, NonNull};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -344,9 +343,9 @@ impl Client {
     }
 }
 
-/// librdkafka 2.13.0. Before it, a failed `rd_kafka_new` may have freed the configuration's interceptors. Destroying the
-/// configuration would free them again, so its few kilobytes are leaked.
-const KEEPS_INTERCEPTORS_SINCE: i32 = 0x020d_0000;
+/// librdkafka 2.16.0. A program that links it dynamically can meet an older one at run time, and some of those skip a
+/// record after a pause.
+const MIN_VERSION: i32 = 0x0210_0000;
 
 /// Creates a client from a configuration, which librdkafka owns on success. `properties` are the configuration's
 /// properties.
@@ -355,20 +354,22 @@ pub(super) fn create(
     native: NativeClientConfig,
     properties: &ClientConfig,
 ) -> Result<NonNull<rd_kafka_t>, Failure> {
+    let (version, name) = rdkafka::util::get_rdkafka_version();
+    if version < MIN_VERSION {
+        return Err(Failure::invalid(format!(
+            "librdkafka {name} is too old: install 2.16 or later, or build without `dynamic-linking`"
+        )));
+    }
     #[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
     super::exit::disable_atexit_cleanup();
-    let native = ManuallyDrop::new(native);
     let mut text = ErrorText::new();
     // SAFETY: a live configuration and a buffer of the given size.
     let handle =
         unsafe { sys::rd_kafka_new(kind, native.ptr(), text.as_mut_ptr(), text.capacity()) };
-    NonNull::new(handle).ok_or_else(|| {
-        // librdkafka did not take ownership. The version is that at run time, since it may be linked dynamically.
-        if rdkafka::util::get_rdkafka_version().0 >= KEEPS_INTERCEPTORS_SINCE {
-            drop(ManuallyDrop::into_inner(native));
-        }
-        diagnose::client_error(properties, text.read())
-    })
+    let handle =
+        NonNull::new(handle).ok_or_else(|| diagnose::client_error(properties, text.read()))?;
+    std::mem::forget(native);
+    Ok(handle)
 }
 
 fn message_count(received: isize) -> usize {

@@ -184,7 +184,7 @@ impl Source {
     }
 }
 
-/// Finds the partition that an error is about when librdkafka (2.12.1) names it only in the text, as for a partition that was
+/// Finds the partition that an error is about when librdkafka (2.16.0) names it only in the text, as for a partition that was
 /// deleted or may not be read: `orders [3]: desired partition is no longer available (..)`.
 fn partition_named_in(text: &str) -> Option<(&str, i32)> {
     let (topic, rest) = text.split_once(" [")?;

@@ -70,8 +70,7 @@ impl Source {
         }
     }
 
-    /// Performs the pending seeks. An outstanding rebalance delays them: librdkafka delivers nothing meanwhile, and the
-    /// response repositions the retained partitions.
+    /// Performs the pending seeks. An outstanding rebalance delays them: librdkafka delivers nothing meanwhile.
     pub(super) fn run_pending_seeks(&mut self) {
         let pending = self.positions.pending_seeks();
         if pending.is_empty() || self.rebalance.is_outstanding() {
@@ -149,34 +148,8 @@ impl Source {
                 self.positions.end(tp, *offset);
                 false
             }
-            SourceEvent::OffsetOutOfRange { tp, offset, .. } => self.undo_overshoot(tp, *offset),
             _ => false,
         }
-    }
-
-    /// Seeks back to the log end if librdkafka, on its own, fetched an offset beyond it.
-    fn undo_overshoot(&mut self, tp: &TopicPartition, fetched_offset: i64) -> bool {
-        let Some(start) = self.positions.overshot(tp, fetched_offset) else {
-            return false;
-        };
-        let is_moved = self.reposition(std::slice::from_ref(&start)).is_ok();
-        tracing::debug!(partition = %tp, asked = fetched_offset, back_to = start.offset, is_moved, "librdkafka fetched past the end of the log: seeking back");
-        is_moved
-    }
-
-    /// Makes librdkafka fetch from `offset`, to simulate its bug of fetching past EOF.
-    #[cfg(test)]
-    pub(crate) fn seek_past_eof(
-        &self,
-        tp: &TopicPartition,
-        offset: i64,
-    ) -> Result<(), ClientError> {
-        let start = Start {
-            tp: tp.clone(),
-            offset,
-            epoch_bound: None,
-        };
-        self.seek_to(&[start]).map(drop)
     }
 }
 

@@ -253,7 +253,6 @@ fn own_fetch_sizes_follow_the_applications() {
     }
 }
 
-/// librdkafka 2.12.1 frees the interceptors at this error. `tests/other-librdkafka oldest` runs this test with it.
 #[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
 #[test]
 fn missing_ca_file_is_an_error() {

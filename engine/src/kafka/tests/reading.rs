@@ -479,28 +479,6 @@ fn seek_recovers_from_out_of_range() {
     assert_eq!(member.offsets(0), [3, 4]);
 }
 
-/// When librdkafka pauses for a rebalance, it moves one past EOF. It may send a fetch before the source has sought
-/// back. Without `Positions::overshot` the "out of range" event would get through. The engine would then restore the
-/// partition, and reprocess the uncommitted records.
-#[test]
-fn fetch_past_eof_raises_no_event() {
-    let broker = broker(1);
-    broker.produce_numbered(TOPIC, 0, 0, 5).expect("produced");
-    let mut member = Consumer::reading(&broker);
-    member.until("EOF", |member| !member.events.is_empty());
-    member.events.clear();
-    member
-        .source
-        .seek_past_eof(&tp(0), 6)
-        .expect("sought past EOF");
-    member.until("EOF again", |member| !member.events.is_empty());
-    broker.produce_numbered(TOPIC, 0, 5, 3).expect("produced");
-    member.until_records(8);
-    assert_eq!(member.offsets(0), (0..8).collect::<Vec<_>>());
-    let is_end = |event: &SourceEvent| matches!(event, SourceEvent::EndOfPartition { .. });
-    assert!(member.events.iter().all(is_end), "{:?}", member.events);
-}
-
 #[test]
 fn broker_outage_is_transient() {
     let broker = broker(1);
