@@ -322,6 +322,7 @@ fn handshake_failures_are_reported_promptly() {
         BadClient {
             cause: "a certificate for another name",
             brokers: &by_name,
+            expected: "certificate is not issued for localhost",
             ..user
         },
     ];
@@ -362,6 +363,12 @@ fn handshake_failures_are_reported_promptly() {
         );
         assert_eq!(code, Some(1), "{cause}: {json} {stderr}");
         assert!(stderr.contains(client.expected), "{cause}: {stderr}");
+        for (remedy, of) in [
+            ("and password", "a wrong password"),
+            ("ssl.ca.location", "an unknown CA"),
+        ] {
+            assert_eq!(stderr.contains(remedy), cause == of, "{cause}: {stderr}");
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Adds remediation hints to librdkafka's error messages.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rdkafka::ClientConfig;
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
@@ -71,7 +73,12 @@ pub(super) struct Advice {
     /// refuses a connection is down.
     has_reached_advertised: AtomicBool,
     is_session_lowered: bool,
+    /// The brokers, each as `host:port`, whose latest certificate did not name their host.
+    wrong_names: Mutex<BTreeSet<String>>,
 }
+
+/// How librdkafka continues its error about any certificate that OpenSSL rejects.
+const UNVERIFIED_CERTIFICATE: &str = "broker certificate could not be verified";
 
 const DEFAULT_PORT: &str = ":9092";
 
@@ -89,6 +96,7 @@ impl Advice {
             bootstrap: bootstrap.collect(),
             has_reached_advertised: AtomicBool::new(false),
             is_session_lowered: is_session_lowered(config),
+            wrong_names: Mutex::default(),
         }
     }
 
@@ -115,6 +123,42 @@ impl Advice {
                  `bootstrap.servers`: set advertised.listeners to an address that this client can reach"
             ),
             _ => text,
+        }
+    }
+
+    fn wrong_names(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.wrong_names
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the result of a check of this broker's certificate.
+    pub(super) fn record_certificate(&self, broker: String, is_wrong_name: bool) {
+        if is_wrong_name {
+            self.wrong_names().insert(broker);
+        } else {
+            self.wrong_names().remove(&broker);
+        }
+    }
+
+    /// Replaces librdkafka's advice about the CA, if the certificate was rejected for its name.
+    pub(super) fn with_name_hint(&self, text: String) -> String {
+        let Some((error, _)) = text.split_once(UNVERIFIED_CERTIFICATE) else {
+            return text;
+        };
+        let brokers = self.wrong_names();
+        let broker = error
+            .split(['/', ' '])
+            .map(|word| word.trim_end_matches(':'))
+            .find(|word| brokers.contains(*word));
+        match broker.and_then(|broker| broker.rsplit_once(':')) {
+            Some((host, _)) => format!(
+                "{error}the broker's certificate is not issued for {host}. Connect by a name in its subjectAltName, or reissue \
+                 it with this one there: a name in its CN alone does not count. \
+                 `ssl.endpoint.identification.algorithm=none` turns the check off, so that any certificate of the CA can pose as \
+                 the broker"
+            ),
+            None => text,
         }
     }
 
@@ -165,6 +209,24 @@ fn advertised_address(text: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn name_hint_follows_the_latest_certificate() {
+        let advice = Advice::of(&ClientConfig::new());
+        let error = |broker| {
+            format!("{broker}: SSL handshake failed: {UNVERIFIED_CERTIFICATE}, verify the CA")
+        };
+        let has_hint = |broker| {
+            advice
+                .with_name_hint(error(broker))
+                .contains("not issued for kafka.")
+        };
+        advice.record_certificate("kafka:9093".to_owned(), true);
+        assert!(has_hint("ssl://kafka:9093/1") && has_hint("GroupCoordinator: kafka:9093"));
+        assert!(!has_hint("ssl://old-kafka:9093/2") && !has_hint("ssl://kafka:9094/3"));
+        advice.record_certificate("kafka:9093".to_owned(), false);
+        assert!(!has_hint("ssl://kafka:9093/1"));
+    }
 
     #[test]
     fn hint_names_advertised_address() {

@@ -168,6 +168,11 @@ impl ClientError {
         self
     }
 
+    /// Returns true if the TLS handshake failed, which is before any credentials are sent.
+    pub(crate) fn is_tls(&self) -> bool {
+        self.is_one_of(&[Rd::RD_KAFKA_RESP_ERR__SSL])
+    }
+
     /// Returns the error for a pattern that no topic matches.
     pub(crate) fn nothing_matches(pattern: &str, advice: &str) -> Self {
         Self::Denied {

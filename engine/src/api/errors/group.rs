@@ -180,7 +180,7 @@ fn auth_advice(error: &ClientError) -> &'static str {
         return "";
     };
     match what {
-        DeniedWhat::Authentication => {
+        DeniedWhat::Authentication if !error.is_tls() => {
             ". Check the user name and password, the certificate or the token"
         }
         DeniedWhat::Group => ". The brokers' ACLs must allow this user READ on the group",

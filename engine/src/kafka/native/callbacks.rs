@@ -22,7 +22,7 @@ use rdkafka_sys::{
 };
 
 use super::group::Protocol;
-use super::{list, raw};
+use super::{list, raw, verification};
 use crate::kafka::advice::Advice;
 use crate::kafka::bootstrap::Bootstrap;
 use crate::kafka::coordinator_connection::CoordinatorConnection;
@@ -436,6 +436,7 @@ unsafe extern "C" fn on_error(
         text = unsafe { raw::fatal_error(rk) }.map_or(text, |cause| cause.text);
     }
     let text = callbacks.advice.with_listener_hint(code, text);
+    let text = callbacks.advice.with_name_hint(text);
     let text = callbacks.secrets.redact(text);
     callbacks.store(CallbackEvent::Error { code, text });
 }
@@ -491,7 +492,9 @@ unsafe extern "C" fn on_log(
     let _ = panic::catch_unwind(AssertUnwindSafe(|| {
         let facility = facility.unwrap_or_default();
         match callbacks {
+            _ if facility == verification::LOG_FACILITY => {}
             Some(callbacks) => {
+                let text = callbacks.advice.with_name_hint(text);
                 let text = callbacks.secrets.redact(text);
                 if facility == CONNECTION_LOST {
                     callbacks.record_disconnect(&text);

@@ -15,6 +15,7 @@ use super::message::NativeRecord;
 use super::queries::any_broker::AnyBroker;
 use super::queries::list_offsets::OffsetRequests;
 use super::raw::{self, ErrorText, Failure};
+use super::verification;
 use crate::kafka::advice::with_checksum_hint;
 use crate::kafka::config::consumer_config;
 use crate::kafka::config::diagnose;
@@ -97,7 +98,10 @@ impl Client {
         let native = diagnose::native(&consumer_config(config))?;
         let callbacks = Callbacks::new(config);
         // SAFETY: the configuration is alive; the box goes into the client, which outlives the handle.
-        unsafe { callbacks::install(native.ptr(), &callbacks, token_refresh) };
+        unsafe {
+            callbacks::install(native.ptr(), &callbacks, token_refresh);
+            verification::install(&native);
+        }
         let handle = create(rd_kafka_type_t::RD_KAFKA_CONSUMER, native, config)?;
         // SAFETY: a live consumer. These calls fail without a group, which `config.rs` and the null check below handle.
         let (redirected, queue, close_queue) = unsafe {

@@ -35,6 +35,7 @@ mod queries;
 mod raw;
 mod topic_handles;
 mod transactions;
+mod verification;
 
 pub(crate) use callbacks::CallbackEvent;
 pub(crate) use client::{Batch, Call, Client, MessageFailure};

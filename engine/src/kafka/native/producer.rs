@@ -102,6 +102,7 @@ impl NativeProducer {
         // SAFETY: a live configuration; the box goes into the producer, which outlives the handle.
         unsafe {
             callbacks::install_producer(native.ptr(), &callbacks);
+            super::verification::install(&native);
             sys::rd_kafka_conf_set_events(native.ptr(), events);
         }
         let handle = client::create(rd_kafka_type_t::RD_KAFKA_PRODUCER, native, config)?;
@@ -232,9 +233,13 @@ impl NativeProducer {
                         raw::owned(sys::rd_kafka_event_error_string(event.0.as_ptr())),
                     )
                 };
+                let text = self
+                    .callbacks
+                    .advice
+                    .with_name_hint(text.unwrap_or_default());
                 into.push(ProducerEvent::Error(Failure {
                     code,
-                    text: self.callbacks.secrets.redact(text.unwrap_or_default()),
+                    text: self.callbacks.secrets.redact(text),
                 }));
             }
             sys::RD_KAFKA_EVENT_STATS => {
