@@ -461,7 +461,6 @@ pub(crate) fn tls_server_with(response: String) -> Server {
     let certificate_chain =
         vec![CertificateDer::from_pem_file(certificate("localhost.pem")).unwrap()];
     let key = PrivatePkcs8KeyDer::from(std::fs::read(certificate("localhost.key")).unwrap());
-    #[allow(deprecated, reason = "ring needs only a C compiler to build")]
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

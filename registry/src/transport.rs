@@ -9,7 +9,6 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use keyway::for_tls::{self, TRUSTSTORE_TO_PEM, keystore_to_pem};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -56,20 +55,14 @@ pub fn connector(files: Option<&TlsFiles>) -> Result<Connector, TlsError> {
     connector_with(files, |problem| Err(TlsError::Key(problem.to_owned())))
 }
 
-/// rustls deprecates this provider because it has no post-quantum key exchange.
-#[allow(deprecated, reason = "ring needs only a C compiler to build")]
-fn ring() -> CryptoProvider {
-    rustls::crypto::aws_lc_rs::default_provider()
-}
-
 /// Like [`connector`]. If the client's key is of an unsupported kind and `on_unsupported_key` accepts that, the connector has
 /// no client certificate.
 pub(crate) fn connector_with(
     files: Option<&TlsFiles>,
     on_unsupported_key: impl FnOnce(&str) -> Result<(), TlsError>,
 ) -> Result<Connector, TlsError> {
-    let builder =
-        ClientConfig::builder_with_provider(Arc::new(ring())).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(for_tls::crypto_provider())
+        .with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| TlsError::Ca(format!("can't be used: {error}")))?;
     let config = match files {
         None => builder
@@ -185,8 +178,11 @@ impl TrustStore {
     fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let webpki =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(ring())).build();
+        let webpki = WebPkiServerVerifier::builder_with_provider(
+            Arc::new(roots),
+            for_tls::crypto_provider(),
+        )
+        .build();
         let webpki = webpki.map_err(|_| {
             TlsError::Ca(
                 "must name a PEM file with the server's CA: no CA certificates were found"
@@ -308,7 +304,7 @@ fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Id
     };
     let chain =
         read_certificates(certificate, &keystore_to_pem()).map_err(TlsError::Certificate)?;
-    let key = ring().key_provider.load_private_key(key?).map_err(|_| {
+    let key = for_tls::crypto_provider().key_provider.load_private_key(key?).map_err(|_| {
         IdentityError::UnsupportedKey(
             "must name a key of a supported type: RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
         )

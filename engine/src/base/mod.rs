@@ -1,6 +1,8 @@
 //! Shared utilities: the clock, the log rate limiter, panic capture and the metric registry.
 
 pub(crate) mod clock;
+#[cfg(feature = "__rustls")]
+pub(crate) mod crypto_provider;
 pub(crate) mod debug_text;
 pub(crate) mod error_text;
 pub(crate) mod log_limit;

@@ -1,4 +1,4 @@
-//! The exporter's HTTP client: hyper with rustls and ring, on its own runtime.
+//! The exporter's HTTP client: hyper with rustls, on its own runtime.
 //!
 //! The clients that come with `opentelemetry-otlp` need either reqwest or a runtime around the SDK's thread.
 
@@ -33,10 +33,8 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(receiver: &Receiver) -> Result<Self, HttpError> {
-        #[allow(deprecated, reason = "ring needs only a C compiler to build")]
-        let ring = rustls::crypto::aws_lc_rs::default_provider().into();
-        let tls =
-            ClientConfig::builder_with_provider(ring).with_safe_default_protocol_versions()?;
+        let tls = ClientConfig::builder_with_provider(keyway::for_tls::crypto_provider())
+            .with_safe_default_protocol_versions()?;
         let tls = match receiver.url.scheme_str() {
             Some("https") => tls.with_root_certificates(system_roots()?),
             _ => tls.with_root_certificates(RootCertStore::empty()),

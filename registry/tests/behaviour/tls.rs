@@ -10,6 +10,7 @@ use keyway::decode::Decode;
 use keyway_registry::for_command::{self, TlsError, TlsFiles};
 use keyway_registry::{Registry, SetupError};
 use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rustls::crypto::aws_lc_rs;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
@@ -71,7 +72,7 @@ impl Identity {
 
     /// Starts a registry with this certificate, which may demand one from `client_authority`.
     fn serve(&self, client_authority: Option<&Self>) -> String {
-        let provider = Arc::new(ring());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let verifier =
             client_authority.map_or_else(WebPkiClientVerifier::no_client_auth, |authority| {
                 let mut roots = RootCertStore::empty();
@@ -84,7 +85,7 @@ impl Identity {
     }
 
     fn serve_with(&self, verifier: Arc<dyn ClientCertVerifier>) -> String {
-        let provider = Arc::new(ring());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap();
@@ -330,9 +331,4 @@ fn jks_gets_its_conversion() {
     );
     Registry::from_properties(config.set("schema.registry.url", url)).unwrap();
     assert_eq!(logged(), 1);
-}
-
-#[allow(deprecated, reason = "ring needs only a C compiler to build")]
-fn ring() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::aws_lc_rs::default_provider()
 }

@@ -8,6 +8,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+#[cfg(feature = "__rustls")]
+pub use crate::base::crypto_provider::crypto_provider;
+
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 

@@ -48,7 +48,8 @@ impl ClientCertVerifier for Pinned {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let key = KeyPair::try_from(&PrivateKeyDer::from_pem_slice(PEM).unwrap()).unwrap();
-        let algorithms = ring().signature_verification_algorithms;
+        let algorithms =
+            rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(
             message,
             &key.subject_public_key_info().into(),
