@@ -37,7 +37,7 @@ services:
     ports: ["127.0.0.1:${GROUP_PORT:-9465}:9464"]
 
   kafka:
-    image: &kafka apache/kafka:4.1.1
+    image: &kafka apache/kafka:4.4.0
     attach: false
     environment:
       KAFKA_NODE_ID: 1

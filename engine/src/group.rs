@@ -19,7 +19,7 @@
 //! ```
 //!
 //! [`Group::rewrite`] checks that the group has no members, at the start and before each request. If a member joins in
-//! between, the coordinator protects its commits: Apache Kafka 4.1.1 rejects a non-member's commit as soon as the group
+//! between, the coordinator protects its commits: Apache Kafka rejects a non-member's commit as soon as the group
 //! has members, under either protocol.
 
 pub use crate::admin::{

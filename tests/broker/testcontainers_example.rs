@@ -16,7 +16,7 @@ use testcontainers::{Container, GenericImage, ImageExt as _};
 fn start_kafka() -> Result<(Container<GenericImage>, String), Box<dyn Error>> {
     // The broker advertises its address, so the port is chosen before it starts.
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let container = GenericImage::new("apache/kafka", "4.1.1")
+    let container = GenericImage::new("apache/kafka", "4.4.0")
         .with_wait_for(WaitFor::message_on_stdout("Kafka Server started"))
         .with_startup_timeout(Duration::from_secs(300))
         .with_mapped_port(address.port(), 9092.tcp())

@@ -70,7 +70,7 @@ use crate::protocol::Protocol;
 use crate::wait;
 
 /// The Apache Kafka version of the Docker and process backends.
-pub const KAFKA_VERSION: &str = "4.1.1";
+pub const KAFKA_VERSION: &str = "4.4.0";
 
 /// The timeout for a request to the cluster. Only a broken cluster gets near it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
