@@ -9,11 +9,11 @@
 # to the group's next member. The 10 s of `docker stop` are enough for calls of up to 7 s. With longer ones, or with --drain,
 # give it more with `--stop-timeout 30`, and set --grace below that. See docs/deployment.md.
 
-# A base with glibc 2.36 or later, libgcc and certificates. `--handler exec:` needs a shell as well: debian:12-slim with the
+# A base with glibc 2.41 or later, libgcc and certificates. `--handler exec:` needs a shell as well: debian:13-slim with the
 # package ca-certificates has one.
-ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
+ARG BASE_IMAGE=gcr.io/distroless/cc-debian13
 # Rust, a C compiler, make and Perl; its glibc must not be newer than the base's.
-ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
+ARG BUILD_IMAGE=docker.io/library/rust:1.100-trixie
 
 FROM ${BASE_IMAGE} AS runtime
 # By number, so that the base need not have a name for it and Kubernetes can see that it is not root.

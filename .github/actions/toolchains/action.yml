@@ -4,14 +4,14 @@ description: Installs the JDK, Maven, Python and Node.js in the versions that te
 runs:
   using: composite
   steps:
-    - uses: actions/setup-java@v4
+    - uses: actions/setup-java@v6
       with:
         distribution: temurin
         java-version: 25
-    - uses: actions/setup-python@v5
+    - uses: actions/setup-python@v7
       with:
         python-version-file: .python-version
-    - uses: actions/setup-node@v4
+    - uses: actions/setup-node@v7
       with:
         node-version: 26
     - name: Install Maven
