@@ -55,6 +55,7 @@ mod leader_epochs;
 mod lease;
 mod ledger;
 mod log_gaps;
+mod logins;
 mod members;
 mod metadata_limit;
 mod metadata_loss;

@@ -9,7 +9,7 @@ use std::ptr;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rdkafka::admin::{AdminOptions, AlterConfig, ResourceSpecifier};
-use rdkafka_sys as sys;
+use rdkafka_sys::{self as sys, rd_kafka_ScramMechanism_t as Scram};
 
 use super::{Backend, Cluster, Config, WAIT_TIMEOUT, backend};
 
@@ -50,7 +50,7 @@ impl Authority {
     }
 
     /// Issues a certificate for these names and addresses. Returns it with its key, both in PEM.
-    fn issue(&self, names: &[&str]) -> [String; 2] {
+    pub fn issue(&self, names: &[&str]) -> [String; 2] {
         let names = names.iter().map(|name| (*name).to_owned());
         let params = CertificateParams::new(names.collect::<Vec<_>>()).expect("names are ASCII");
         let key = KeyPair::generate().expect("key generation succeeds");
@@ -77,11 +77,20 @@ impl TlsCluster {
 
     /// Starts one node like [`start`](Self::start), on the given backend.
     pub fn by(backend: Backend) -> TlsCluster {
+        TlsCluster::with_client_auth(backend, "none")
+    }
+
+    /// Starts one node that also requires a client certificate of its authority.
+    pub fn mutual() -> TlsCluster {
+        TlsCluster::with_client_auth(backend::for_dedicated_cluster(), "required")
+    }
+
+    fn with_client_auth(backend: Backend, client_auth: &str) -> TlsCluster {
         let authority = Authority::new();
         // A property must fit on one line, and PEM allows any white space between its parts.
-        let [certificate, key] = authority
-            .issue(&["127.0.0.1"])
-            .map(|pem| pem.lines().collect::<Vec<_>>().join(" "));
+        let one_line = |pem: &str| pem.lines().collect::<Vec<_>>().join(" ");
+        let [certificate, key] = authority.issue(&["127.0.0.1"]).map(|pem| one_line(&pem));
+        let trusted = one_line(authority.pem());
         let properties = [
             (
                 "listener.security.protocol.map",
@@ -90,8 +99,18 @@ impl TlsCluster {
             ("ssl.keystore.type", "PEM"),
             ("ssl.keystore.certificate.chain", &certificate),
             ("ssl.keystore.key", &key),
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.certificates", &trusted),
+            ("listener.name.plaintext.ssl.client.auth", client_auth),
             // A new cluster has no SCRAM user, so the client that creates the first one uses PLAIN.
-            ("sasl.enabled.mechanisms", "SCRAM-SHA-512,PLAIN"),
+            (
+                "sasl.enabled.mechanisms",
+                "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN",
+            ),
+            (
+                "listener.name.plaintext.scram-sha-256.sasl.jaas.config",
+                "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+            ),
             (
                 "listener.name.plaintext.scram-sha-512.sasl.jaas.config",
                 "org.apache.kafka.common.security.scram.ScramLoginModule required;",
@@ -101,13 +120,20 @@ impl TlsCluster {
                 "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"secret\";",
             ),
         ];
-        let client = [
+        let mut client = vec![
             ("security.protocol", "SASL_SSL"),
             ("sasl.mechanism", "PLAIN"),
             ("sasl.username", "admin"),
             ("sasl.password", "secret"),
             ("ssl.ca.pem", authority.pem()),
         ];
+        let [certificate, key] = &authority.issue(&["admin"]);
+        if client_auth == "required" {
+            client.extend([
+                ("ssl.certificate.pem", &**certificate),
+                ("ssl.key.pem", key),
+            ]);
+        }
         let cluster = Cluster::by(
             backend,
             Config {
@@ -142,12 +168,21 @@ impl TlsCluster {
 impl Cluster {
     /// Sets a user's password for SCRAM-SHA-512, and creates the user if it is new.
     pub fn set_scram_password(&self, username: &str, password: &str) {
+        self.set_password(Scram::RD_KAFKA_SCRAM_MECHANISM_SHA_512, username, password);
+    }
+
+    /// Sets a user's password for SCRAM-SHA-256.
+    pub fn set_scram_256_password(&self, username: &str, password: &str) {
+        self.set_password(Scram::RD_KAFKA_SCRAM_MECHANISM_SHA_256, username, password);
+    }
+
+    fn set_password(&self, mechanism: Scram, username: &str, password: &str) {
         let name = CString::new(username).expect("no zero byte in a name");
         // SAFETY: the strings are alive and passed with their lengths; a null salt is generated. Destroyed below, once.
         let known = unsafe {
             sys::rd_kafka_UserScramCredentialUpsertion_new(
                 name.as_ptr(),
-                sys::rd_kafka_ScramMechanism_t::RD_KAFKA_SCRAM_MECHANISM_SHA_512,
+                mechanism,
                 // The minimum number of iterations that a broker accepts.
                 4096,
                 password.as_ptr(),
