@@ -19,7 +19,7 @@ groups:
         for: 3m
         labels: {severity: page}
         annotations:
-          summary: '{{ $labels.job }}: no member is running, or none can be scraped'
+          summary: '{{ $labels.job }}: no member is running, or none exports its metrics'
           runbook: 'docs/runbook.md#ended'
 
       # The few crashes in which the failure ledger finds a poison record are over before this fires.
