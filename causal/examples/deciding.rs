@@ -87,7 +87,7 @@ fn gate(causes: &Causes, is_done: bool) -> CausalGate {
             );
         }
     }
-    gate.read_group(&[]);
+    gate.read_commits(&[]);
     for (channel, position) in causes.iter().filter(|_| is_done) {
         gate.foreign_committed(channel, Some(position.next()), Reading::First);
     }

@@ -30,7 +30,7 @@ fn gate(config: CausalConfig, committed: &[GroupPartition]) -> CausalGate {
     let mut gate = CausalGate::new(config);
     gate.add_topic("one", topic(1), 2);
     gate.bind(SLOT, channel(1, 0));
-    gate.read_group(committed);
+    gate.read_commits(committed);
     gate
 }
 
@@ -126,7 +126,7 @@ fn rebuild_clears_the_loss() {
         "the rebuilt frontier entry is persisted"
     );
     // When the group's commits are read again, the other members' commits still have no causal state.
-    gate.read_group(&[committed(1, 5, Rider::None)]);
+    gate.read_commits(&[committed(1, 5, Rider::None)]);
     assert!(gate.stamp().is_err());
 }
 
@@ -137,7 +137,7 @@ fn foreign_lossy_shard_blocks_stamps() {
         &[committed(1, 5, shard(Causes::default(), true))],
     );
     assert!(gate.stamp().is_err());
-    gate.read_group(&[committed(1, 5, shard(Causes::default(), false))]);
+    gate.read_commits(&[committed(1, 5, shard(Causes::default(), false))]);
     assert!(gate.stamp().is_ok());
 }
 
@@ -206,7 +206,7 @@ fn oversized_shard_is_flagged_as_lost() {
     assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 3_069) && gate.may_stamp().is_ok());
     assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 100));
     // The loss outlasts a reload of the commits, which may not show it yet.
-    gate.read_group(&[]);
+    gate.read_commits(&[]);
     let stored = Shard::decode(&Gate::<StampedRecord>::rider(&mut gate, SLOT).unwrap()).unwrap();
     assert!(stored.is_lossy && stored.learned.is_empty() && gate.take_stop().is_none());
     assert!(matches!(
@@ -243,7 +243,7 @@ fn forgotten_topic_is_dropped_unless_consumed() {
     gate.add_topic("one", topic(1), 2);
     gate.bind(SLOT, channel(1, 0));
     let stored = shard(causes(&[(8, 0, 1), (9, 0, 1)]), false);
-    gate.read_group(&[committed(0, 5, stored.clone())]);
+    gate.read_commits(&[committed(0, 5, stored.clone())]);
     assign_partition(&mut gate, Some(5), stored);
     assert!(Gate::<StampedRecord>::owes_rider(&gate, SLOT));
     gate.admit(

@@ -40,7 +40,7 @@ keyway_sim::events! {
     PoisonFailed: "an attempt at the poison record failed",
     DoneDespitePoison: "a record completed while a poison record kept failing",
     StartedBeforeStamp: "a record started before a cause in its stamp that is not its ancestor",
-    ForeignMapFreed: "another member's hole map released a record",
+    ForeignMapFreed: "a poll that brought a new hole map released a descendant",
     LineageCopied: "a service copied its input's lineage",
     LineageOmitted: "a lineage had too many records to be written",
     SentInTransaction: "an output was written in a transaction",

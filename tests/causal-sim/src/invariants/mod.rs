@@ -1,6 +1,7 @@
-//! The invariants checked in every run. Their ground truth is the oracle, never headers or offset metadata.
+//! The invariants checked in every run. What caused what is known from the oracle, never from headers or offset metadata.
 
 pub(crate) mod cut;
+pub(crate) mod join;
 pub(crate) mod liveness;
 pub(crate) mod lost;
 pub(crate) mod memory;

@@ -1,6 +1,9 @@
-//! The steps that fetch other members' committed offsets, for the records that wait for them.
+//! The steps that fetch other members' committed offsets, for the records that wait for them. They follow the engine's
+//! `CommitPolls`.
 
-use keyway_causal::Reading;
+use std::collections::BTreeSet;
+
+use keyway_causal::{CausalGate, Channel, Reading};
 
 use super::Step;
 use super::actions::execute_actions;
@@ -13,7 +16,7 @@ pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
         if !member.is_up || member.is_evicted {
             continue;
         }
-        if !member.core.gate().foreign_waited_for().is_empty() {
+        if !polled(member.core.gate()).is_empty() {
             into.push((Step::ReadForeign(m), 10));
         }
         // Refetch only once the commit requests that were in flight have completed.
@@ -23,8 +26,14 @@ pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
     }
 }
 
+/// Returns the partitions of a regular poll: those that records wait for, and those whose commit seems to have decreased.
+fn polled(gate: &CausalGate) -> BTreeSet<Channel> {
+    let awaited = gate.foreign_waited_for().into_iter();
+    awaited.chain(gate.suspects()).collect()
+}
+
 pub(super) fn read(world: &mut World, m: usize) -> Check {
-    let channels = world.members[m].core.gate().foreign_waited_for();
+    let channels = polled(world.members[m].core.gate());
     world.coverage.hit(Event::ForeignRead);
     fetch_committed(world, m, channels, Reading::First)
 }
@@ -37,7 +46,7 @@ pub(super) fn read_suspects(world: &mut World, m: usize) -> Check {
 fn fetch_committed(
     world: &mut World,
     m: usize,
-    channels: Vec<keyway_causal::Channel>,
+    channels: BTreeSet<Channel>,
     reading: Reading,
 ) -> Check {
     let now = world.now;
@@ -54,16 +63,17 @@ fn fetch_committed(
             .gate_mut()
             .foreign_committed(channel, committed, reading);
     }
-    member.core.poll_gate(now);
+    let mut has_new_map = false;
+    for (channel, map) in maps {
+        has_new_map |= member.core.gate_mut().foreign_map(channel, map);
+    }
+    // An offset releases a prefix wait at once. Ancestors are checked only when the core polls the gate.
     let by_offsets = member.core.gate().counters().freed;
+    member.core.poll_gate(now);
     if by_offsets > freed {
         world.coverage.hit(Event::ForeignFreed);
     }
-    for (channel, map) in maps {
-        member.core.gate_mut().foreign_map(channel, map);
-    }
-    member.core.poll_gate(now);
-    if member.core.gate().counters().freed > by_offsets {
+    if has_new_map && member.core.gate().counters().freed > by_offsets {
         world.coverage.hit(Event::ForeignMapFreed);
     }
     execute_actions(world, m)

@@ -9,7 +9,7 @@ use super::Step;
 use super::actions::execute_actions;
 use crate::bits::BitSet;
 use crate::coverage::Event;
-use crate::invariants::{Check, memory};
+use crate::invariants::{Check, join, memory};
 use crate::member::{Assignment, Member, Request};
 use crate::world::World;
 
@@ -91,20 +91,21 @@ pub(super) fn assign(world: &mut World, p: usize) -> Check {
     if world.last_owner[p].replace(m).is_some_and(|last| last != m) {
         world.coverage.hit(Event::Moved);
     }
-    read_group(world, m);
+    read_group(world, m)?;
     restore(world, m, p);
     execute_actions(world, m)
 }
 
-/// Reads the commits of the whole group into the member's gate.
-fn read_group(world: &mut World, m: usize) {
+/// Reads the commits of the whole group into the member's gate, like the engine's `apply_group_metadata`.
+fn read_group(world: &mut World, m: usize) -> Check {
     let limits = &world.scenario.core.limits;
     let group = world.broker.group(limits);
+    join::check(world, &group)?;
     let gate = world.members[m].core.gate_mut();
     for (name, id, partitions) in &world.broker.topics {
         gate.add_topic(name, *id, *partitions);
     }
-    gate.read_group(&group);
+    gate.read_commits(&group);
     let consumed = &world.broker.channels[..world.broker.consumed_partitions];
     for (p, partition) in consumed.iter().enumerate() {
         gate.bind(PartitionSlot(p as u32), partition.channel);
@@ -112,6 +113,7 @@ fn read_group(world: &mut World, m: usize) {
     let mut committed = world.broker.committed.iter().flatten();
     world.members[m].must_not_send = committed.any(|committed| committed.is_lost);
     memory::on_assignment(world, m);
+    Ok(())
 }
 
 /// Assigns a partition to the member and restores it from its commit.
@@ -210,7 +212,7 @@ fn restore_remaining(world: &mut World, m: usize) -> Check {
         return Ok(());
     }
     world.coverage.hit(Event::RemainingRestored);
-    read_group(world, m);
+    read_group(world, m)?;
     for p in stay {
         restore(world, m, p);
     }

@@ -276,7 +276,7 @@ impl Bench {
         for (name, id, partitions) in topics {
             gate.add_topic(name, id, partitions);
         }
-        gate.read_group(&group);
+        gate.read_commits(&group);
         for (slot, (_, channel)) in channels.into_iter().enumerate() {
             gate.bind(PartitionSlot(slot as u32), channel);
         }

@@ -1,6 +1,6 @@
 //! Tests topics that are subscribed, unsubscribed, deleted and recreated.
 
-use keyway_causal::CausalStop;
+use keyway_causal::{CausalStop, Causes, Channel};
 
 use crate::bench::{A0, A1, B0, Bench, Committed, Setup, a0, b0, channel, id, position, x0};
 
@@ -19,15 +19,37 @@ fn commits_before_subscribing() -> Committed {
     committed
 }
 
+/// Returns why the member stops if the engine finds that effects of these records have run.
+fn join(bench: &mut Bench, channel: Channel, delivered: i64) -> Option<CausalStop> {
+    let gate = bench.core.gate_mut();
+    gate.join(&Causes::from_iter([(channel, position(delivered))]));
+    gate.take_stop()
+}
+
 #[test]
 fn subscribing_after_effects_is_rejected() {
     let mut bench = Bench::new();
     bench.assign(A0, &commits_before_subscribing());
+    assert_eq!(
+        bench.stop, None,
+        "a shard also names causes that were only received"
+    );
     let joined = CausalStop::ChannelJoined {
         channel: b0(),
         position: position(4),
     };
-    assert_eq!(bench.stop, Some(joined));
+    assert_eq!(join(&mut bench, b0(), 4), Some(joined));
+}
+
+#[test]
+fn owned_consumed_or_unsubscribed_partition_does_not_join() {
+    let mut bench = Bench::new();
+    bench.assign(A0, &commits_before_subscribing());
+    assert_eq!(join(&mut bench, a0(), 4), None);
+    assert_eq!(join(&mut bench, x0(), 4), None);
+    bench.report_foreign_commit(b0(), Some(5));
+    assert_eq!(join(&mut bench, b0(), 4), None);
+    assert!(join(&mut bench, b0(), 5).is_some());
 }
 
 #[test]
@@ -50,7 +72,7 @@ fn unsubscribed_channel_stays_in_stamp() {
         committed: base,
         rider: crate::bench::read(base, &text).1,
     }];
-    narrower.core.gate_mut().read_group(&group);
+    narrower.core.gate_mut().read_commits(&group);
     assert!(narrower.stamp().covers(b0(), position(3)));
 }
 
