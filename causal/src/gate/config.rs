@@ -14,10 +14,6 @@ pub struct CausalConfig {
     /// Keep sending even if part of the group's stored causal state (its frontier) may be lost. The headers of outgoing
     /// records may then omit causes.
     pub accept_lost_frontier: bool,
-    /// Accept a newly subscribed topic or partition even though the group has already processed effects of its records.
-    /// Consumption starts after the last such record, and earlier records are never delivered. Without this, the member
-    /// fails to start.
-    pub skip_joined: bool,
     /// Records with an undecodable header that may run anyway, by topic, partition and offset. They are treated as
     /// having no causes. After one of them, sending is blocked unless `accept_lost_frontier` is also set.
     pub undecodable_accepted: BTreeSet<(String, u32, i64)>,
@@ -38,7 +34,6 @@ impl Default for CausalConfig {
             causes_budget: CAUSES_BUDGET,
             shard_budget: SHARD_BUDGET,
             accept_lost_frontier: false,
-            skip_joined: false,
             undecodable_accepted: BTreeSet::new(),
         }
     }

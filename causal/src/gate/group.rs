@@ -1,7 +1,6 @@
 //! Loads the whole group's commits at each assignment. The commits show how far each partition is complete, which
 //! offsets in other topics the group has seen, and where that causal state was lost.
 
-use keyway_core::PartitionSlot;
 use keyway_core::internal::{Mutant, mutated};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
@@ -52,23 +51,6 @@ impl GroupPartition {
 impl CausalGate {
     /// Loads the group's commits for all partitions of all its topics. Call this at each assignment, before
     /// [`Core::assigned`](keyway_core::Core::assigned).
-    ///
-    /// A partition without a commit joins behind all that the shards name, although those include the causes of records that were only received.
-    pub fn read_group(&mut self, partitions: &[GroupPartition]) {
-        self.read_commits(partitions);
-        if mutated(Mutant::OtherShardsIgnored) {
-            return;
-        }
-        for mut shard in partitions.iter().filter_map(GroupPartition::shard) {
-            shard
-                .learned
-                .retain(|channel, _| self.commits.get(channel).is_none());
-            self.join(&shard.learned);
-        }
-    }
-
-    /// Like [`read_group`](Self::read_group), for a caller that decides itself where new partitions start.
-    #[doc(hidden)]
     pub fn read_commits(&mut self, partitions: &[GroupPartition]) {
         if !self.losses.is_read() {
             self.check_copartitioned();
@@ -150,31 +132,16 @@ impl CausalGate {
         self.losses.record_missing_shard(witness);
     }
 
-    /// Stops for newly subscribed partitions, or skips their records. `delivered` has, for each, the highest offset whose effects
-    /// the group has processed.
-    #[doc(hidden)]
+    /// Stops the member for a newly subscribed partition whose records would run after their effects. `delivered` has, for
+    /// each, the highest offset whose effects the group has processed.
     pub fn join(&mut self, delivered: &Causes) {
         for (channel, position) in delivered.iter() {
             let has_joined =
                 self.owns(channel) || self.commits.get(channel) >= Some(position.next());
-            if has_joined || !self.channels.is_gated(channel.topic()) {
-                continue;
-            }
-            if self.config.skip_joined {
-                let highest = self.newly_subscribed.entry(channel).or_insert(position);
-                *highest = (*highest).max(position);
-            } else {
+            if !has_joined && self.channels.is_gated(channel.topic()) {
                 self.request_stop(CausalStop::ChannelJoined { channel, position });
             }
         }
-    }
-
-    /// Returns the start offset of a newly subscribed partition: after the last record whose effects the group has
-    /// processed.
-    #[doc(alias = "start offset")]
-    pub fn joins_behind(&self, slot: PartitionSlot) -> Option<Offset> {
-        let position = self.newly_subscribed.get(&self.channel(slot)?)?;
-        Some(position.next())
     }
 
     /// Merges a frontier that was rebuilt from all records that the group has consumed. Afterwards, commits without

@@ -14,7 +14,7 @@
 //! [`CausalGate`] is the gate of a [`Core`](keyway_core::Core). In addition to the core's events, it needs
 //! - the topics that the group consumes: [`CausalGate::add_topic`];
 //! - the topic partition behind each [`PartitionSlot`]: [`CausalGate::bind`];
-//! - at each assignment, the commits of all the group's partitions: [`CausalGate::read_group`];
+//! - at each assignment, the commits of all the group's partitions: [`CausalGate::read_commits`];
 //! - periodically, the committed offsets of other members' partitions for which records wait:
 //!   [`CausalGate::foreign_waited_for`] lists the partitions, and [`CausalGate::foreign_committed`] takes the
 //!   responses.
@@ -53,7 +53,7 @@ use self::losses::Losses;
 pub use self::status::{Blocker, CausalStatus, Counters, HeldRecord, Whose};
 pub use self::stop::{CausalStop, StampError};
 use self::waiting::Record;
-use crate::{Causes, Channel, Position, TopicId};
+use crate::{Causes, Channel, TopicId};
 
 /// Enforces causal order for one member: it holds each record until its causes are complete.
 #[doc(alias = "causal ordering")]
@@ -68,8 +68,6 @@ pub struct CausalGate {
     names: BTreeMap<String, TopicId>,
     commits: Commits,
     losses: Losses,
-    /// Newly subscribed partitions, each with the highest offset whose effects the group has processed.
-    newly_subscribed: BTreeMap<Channel, Position>,
     stop: Option<CausalStop>,
     /// The number of causes headers built for outgoing records.
     stamps: u64,

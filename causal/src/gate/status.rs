@@ -114,11 +114,6 @@ impl CausalGate {
         self.channels.waiting().count() > 0
     }
 
-    /// Returns true if a record of this partition waits for its causes.
-    pub fn has_waiting_in(&self, slot: PartitionSlot) -> bool {
-        self.waiting_in(slot) > 0
-    }
-
     /// Returns how many records of this partition wait for their causes.
     #[doc(hidden)]
     pub fn waiting_in(&self, slot: PartitionSlot) -> usize {

@@ -32,6 +32,7 @@ pub struct Causal {
     pub(crate) follows_lineage: bool,
     pub(crate) dead_letters_settle: bool,
     pub(crate) rebuild_lost_frontier: bool,
+    pub(crate) skip_joined: bool,
     pub(crate) forgotten_topics: Vec<TopicId>,
 }
 
@@ -116,7 +117,7 @@ impl Causal {
     /// [`CausalStop::ChannelJoined`](crate::causality::CausalStop::ChannelJoined).
     #[must_use]
     pub fn skip_joined(mut self) -> Self {
-        self.config.skip_joined = true;
+        self.skip_joined = true;
         self
     }
 

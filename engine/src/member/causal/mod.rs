@@ -113,6 +113,7 @@ impl Causal {
             joins: Joins {
                 delivered: DeliveredPast::default(),
                 starts_at_earliest: settings.start == StartAt::Earliest,
+                may_skip: causal.skip_joined,
             },
             deletions: Deletions::default(),
             topic_lists: TopicLists::default(),

@@ -23,13 +23,15 @@ pub(super) struct Joins {
     pub(super) delivered: DeliveredPast,
     /// True if a partition without a commit is read from its log start.
     pub(super) starts_at_earliest: bool,
+    /// True if records whose effects have run are skipped. Otherwise they stop the member.
+    pub(super) may_skip: bool,
 }
 
 impl Causal {
     /// Stops this member if another one would stop for a joining partition. Otherwise the topic's other partitions would get commits,
     /// and a rejected deploy would be half applied.
     pub(super) fn stop_if_join_is_rejected(&self, gate: &mut CausalGate, group: &GroupSnapshot) {
-        if gate.config().skip_joined || group.changes.delivered.is_empty() {
+        if self.joins.may_skip || group.changes.delivered.is_empty() {
             return;
         }
         let commits = BTreeMap::from_iter(group.subscribed_commits());
@@ -104,7 +106,7 @@ impl Causal {
         if let (Some((channel, delivered)), false) = (joining, is_at_end) {
             warn_if_inexact(partition, channel, delivered);
             let position = delivered.position();
-            if position.next() > resume_at && !gate.config().skip_joined {
+            if position.next() > resume_at && !self.joins.may_skip {
                 return Err(StopReason::Causal(CausalStop::ChannelJoined {
                     channel,
                     position,
