@@ -22,8 +22,8 @@ pub use clock::CausalClock;
 pub use error::{CausesError, Part, ShardError};
 pub use gate::{
     Blocker, CAUSES_BUDGET, CarriesCauses, CausalConfig, CausalGate, CausalStatus, CausalStop,
-    Counters, GroupPartition, HeldRecord, LineageFallbacks, Reading, SHARD_BUDGET, StampError,
-    Whose,
+    Counters, GroupPartition, HeldRecord, LineageFallbacks, Reading, SHARD_BUDGET, Scope,
+    StampError, Whose,
 };
 pub use header::{
     HEADER, HeaderValue, RESERVED_PREFIX, ReservedHeader, check_names, find_causes, find_value,

@@ -164,7 +164,7 @@ impl CausalGate {
 
     /// Stores the causes in consumed partitions that are not known to be complete, if records may have run before them.
     pub(super) fn store_out_of_scope(&mut self, causes: impl Iterator<Item = (Channel, Position)>) {
-        if !self.channels.is_copartitioned() && !self.follows_lineage() {
+        if !self.config.scope.is_copartitioned && !self.follows_lineage() {
             return;
         }
         for (channel, position) in causes {

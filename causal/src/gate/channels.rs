@@ -108,6 +108,13 @@ impl Default for ChannelState {
 const MAX_PARTITIONS: u32 = 1 << 20;
 
 impl Channels {
+    pub(super) fn new(is_copartitioned: bool) -> Self {
+        Self {
+            is_copartitioned,
+            ..Self::default()
+        }
+    }
+
     /// Adds a consumed topic with at least `partitions` partitions. From now on, records wait for their causes in this
     /// topic.
     pub(super) fn add_topic(&mut self, id: TopicId, partitions: u32) {
@@ -134,14 +141,6 @@ impl Channels {
             topic.fast_path_below.push(state.fast_path_below());
             topic.partitions.push(state);
         }
-    }
-
-    pub(super) fn set_copartitioned(&mut self) {
-        self.is_copartitioned = true;
-    }
-
-    pub(super) fn is_copartitioned(&self) -> bool {
-        self.is_copartitioned
     }
 
     /// Returns the number of partitions of each consumed topic.

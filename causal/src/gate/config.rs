@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 /// A member's settings for causal delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CausalConfig {
+    /// Which of its causes a record waits for.
+    pub scope: Scope,
     /// The maximum size of a causes header in bytes, received or sent. The default, 256 KiB, is a quarter of the
     /// brokers' default maximum record size.
     pub causes_budget: usize,
@@ -19,6 +21,16 @@ pub struct CausalConfig {
     pub undecodable_accepted: BTreeSet<(String, u32, i64)>,
 }
 
+/// Which of its causes a record waits for: by default all. The others stay in the frontier, so stamps are always complete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Scope {
+    /// Only for those in partitions with its own number.
+    pub is_copartitioned: bool,
+    /// Only for its ancestors, if it has a usable [`Lineage`](crate::Lineage). The gate then needs other members' hole maps:
+    /// [`CausalGate::foreign_map`](super::CausalGate::foreign_map).
+    pub follows_lineage: bool,
+}
+
 /// The default of [`CausalConfig::causes_budget`].
 #[doc(alias = "max header size")]
 pub const CAUSES_BUDGET: usize = 256 << 10;
@@ -31,6 +43,7 @@ pub const SHARD_BUDGET: usize = 3_069;
 impl Default for CausalConfig {
     fn default() -> Self {
         Self {
+            scope: Scope::default(),
             causes_budget: CAUSES_BUDGET,
             shard_budget: SHARD_BUDGET,
             accept_lost_frontier: false,

@@ -77,7 +77,7 @@ impl CausalGate {
         let most = counts().max_by_key(|(_, count)| *count);
         let named = |(id, count)| (self.topic_name(id).unwrap_or_default().to_owned(), count);
         let extremes = fewest.zip(most).filter(|(fewest, most)| fewest.1 != most.1);
-        if let (true, Some((fewest, most))) = (self.channels.is_copartitioned(), extremes) {
+        if let (true, Some((fewest, most))) = (self.config.scope.is_copartitioned, extremes) {
             let topics = [named(fewest), named(most)];
             self.request_stop(CausalStop::NotCopartitioned { topics });
         }

@@ -22,21 +22,8 @@ pub struct LineageFallbacks {
 }
 
 impl CausalGate {
-    /// Makes a record with a usable [`Lineage`] wait only for its ancestors. Its other causes stay in the frontier, so
-    /// stamps are as complete as without this. Pass other members' hole maps to [`CausalGate::foreign_map`].
-    #[must_use]
-    pub fn follow_lineage(mut self) -> Self {
-        self.lineage_fallbacks = Some(LineageFallbacks::default());
-        self
-    }
-
-    /// Returns the counts of fallbacks to the whole stamp; `None` unless the gate follows lineages.
-    pub fn lineage_fallbacks(&self) -> Option<LineageFallbacks> {
-        self.lineage_fallbacks
-    }
-
     pub(super) fn follows_lineage(&self) -> bool {
-        self.lineage_fallbacks.is_some()
+        self.config.scope.follows_lineage
     }
 
     /// Returns the partition in this slot, if records may wait for single records of it.
@@ -64,10 +51,10 @@ impl CausalGate {
         value: LineageValue<'_>,
         is_complete: IsComplete<'_>,
     ) -> Vec<Dependency> {
-        let has_prefix = dependencies.iter().any(|it| it.needs == Needs::Prefix);
-        let Some(fallbacks) = self.lineage_fallbacks.as_mut().filter(|_| has_prefix) else {
+        if !dependencies.iter().any(|it| it.needs == Needs::Prefix) {
             return dependencies;
-        };
+        }
+        let fallbacks = &mut self.lineage_fallbacks;
         let fits = self.frontier.fits_one_shard(self.config.shard_budget)
             || mutated(Mutant::NarrowedBeyondShard);
         match value

@@ -45,7 +45,7 @@ pub use self::arrival::CarriesCauses;
 use self::channels::Channels;
 use self::commits::Commits;
 pub use self::commits::Reading;
-pub use self::config::{CAUSES_BUDGET, CausalConfig, SHARD_BUDGET};
+pub use self::config::{CAUSES_BUDGET, CausalConfig, SHARD_BUDGET, Scope};
 use self::frontier::Frontier;
 pub use self::group::GroupPartition;
 pub use self::lineages::LineageFallbacks;
@@ -71,8 +71,7 @@ pub struct CausalGate {
     stop: Option<CausalStop>,
     /// The number of causes headers built for outgoing records.
     stamps: u64,
-    /// Present if the gate follows lineages.
-    lineage_fallbacks: Option<LineageFallbacks>,
+    lineage_fallbacks: LineageFallbacks,
     /// Mutation testing only: the headers that `Mutant::NoMergeOnReceipt` merges late, when their records start.
     unmerged_headers: BTreeMap<Record, Causes>,
 }
@@ -81,17 +80,10 @@ impl CausalGate {
     /// Creates a gate with no topics.
     pub fn new(config: CausalConfig) -> Self {
         Self {
+            channels: Channels::new(config.scope.is_copartitioned),
             config,
             ..Self::default()
         }
-    }
-
-    /// Makes a record wait only for causes in partitions with its own number. Its other causes stay in the frontier, so
-    /// stamps are as complete as without this.
-    #[must_use]
-    pub fn copartitioned(mut self) -> Self {
-        self.channels.set_copartitioned();
-        self
     }
 
     /// Adds a topic that the group consumes. Call this again when the topic has more partitions.

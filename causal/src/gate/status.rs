@@ -3,8 +3,8 @@
 use keyway_core::PartitionSlot;
 use keyway_offsets::Offset;
 
-use super::{CausalGate, StampError};
-use crate::{Channel, Position};
+use super::{CausalGate, LineageFallbacks, StampError};
+use crate::Channel;
 
 /// A snapshot of the gate's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub struct CausalStatus {
     pub sends_refused: Option<StampError>,
     /// Counters since the member started.
     pub counters: Counters,
+    /// The fallbacks to the whole stamp; `None` unless the gate follows lineages.
+    pub lineage_fallbacks: Option<LineageFallbacks>,
 }
 
 /// Counters since the member started.
@@ -45,6 +47,8 @@ pub struct HeldRecord {
     pub offset: Offset,
     /// The causes that the record still waits for. Empty if its header can't be decoded.
     pub blockers: Vec<Blocker>,
+    /// The number of the partition's records that wait, this one included.
+    pub held_in_partition: usize,
 }
 
 /// A cause that a record waits for.
@@ -53,9 +57,10 @@ pub struct HeldRecord {
 pub struct Blocker {
     /// The topic partition of the cause.
     pub channel: Channel,
-    /// The record waits until all offsets below this one are complete or, if [`CausalGate::awaited_ancestor`] names the
-    /// last of them, until that one is.
+    /// The record waits until all offsets below this one are complete or, if `is_exact`, the last of them.
     pub needed_below: Offset,
+    /// True if the record waits for a single record, an ancestor in its lineage.
+    pub is_exact: bool,
     /// All offsets below this one are complete so far.
     pub settled_below: Offset,
     /// Which member owns the cause's partition.
@@ -99,6 +104,7 @@ impl CausalGate {
                     slot,
                     offset,
                     blockers: self.blockers(slot, offset),
+                    held_in_partition: self.channels.waiting().count_in(slot),
                 })
                 .collect(),
             frontier_channels,
@@ -106,18 +112,13 @@ impl CausalGate {
             shard_bytes: self.frontier.largest_shard().map_or(0, |(_, bytes)| bytes),
             sends_refused: self.may_stamp().err(),
             counters: self.counters(),
+            lineage_fallbacks: self.follows_lineage().then_some(self.lineage_fallbacks),
         }
     }
 
     /// Returns true if any record waits for its causes.
     pub fn has_waiting(&self) -> bool {
         self.channels.waiting().count() > 0
-    }
-
-    /// Returns how many records of this partition wait for their causes.
-    #[doc(hidden)]
-    pub fn waiting_in(&self, slot: PartitionSlot) -> usize {
-        self.channels.waiting().count_in(slot)
     }
 
     /// Returns the lowest waiting offset of each partition that has one.
@@ -137,20 +138,6 @@ impl CausalGate {
         }
     }
 
-    /// Returns the single record that a record waits for now under its lineage, which is its first blocker.
-    pub fn awaited_ancestor(
-        &self,
-        slot: PartitionSlot,
-        offset: Offset,
-    ) -> Option<(Channel, Position)> {
-        let first = self
-            .channels
-            .waiting()
-            .dependencies((slot, offset))
-            .first()?;
-        Some((first.channel, first.ancestor()?))
-    }
-
     /// Returns the causes that a record still waits for. Of other members' partitions only the first is polled, so the
     /// others may have completed. Of single ancestors, only the one that is awaited now is listed.
     pub fn blockers(&self, slot: PartitionSlot, offset: Offset) -> Vec<Blocker> {
@@ -168,6 +155,7 @@ impl CausalGate {
                 Blocker {
                     channel: dependency.channel,
                     needed_below: dependency.end,
+                    is_exact: dependency.ancestor().is_some(),
                     settled_below: settled_below.unwrap_or(Offset::ZERO),
                     whose,
                 }

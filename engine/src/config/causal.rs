@@ -27,9 +27,7 @@ use crate::kafka::{AdminClient, ClientError, TokenRequester};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Causal {
     pub(crate) config: CausalConfig,
-    pub(crate) is_copartitioned: bool,
     pub(crate) writes_lineage: bool,
-    pub(crate) follows_lineage: bool,
     pub(crate) dead_letters_settle: bool,
     pub(crate) rebuild_lost_frontier: bool,
     pub(crate) skip_joined: bool,
@@ -46,7 +44,7 @@ impl Causal {
     #[must_use]
     #[doc(alias = "scope")]
     pub fn copartitioned(mut self) -> Self {
-        self.is_copartitioned = true;
+        self.config.scope.is_copartitioned = true;
         self
     }
 
@@ -70,7 +68,7 @@ impl Causal {
     /// after its effect.
     #[must_use]
     pub fn follow_lineage(mut self) -> Self {
-        self.follows_lineage = true;
+        self.config.scope.follows_lineage = true;
         self
     }
 

@@ -88,7 +88,7 @@ pub fn prefer_sticky_assignor(builder: Builder) -> Builder {
     if builder
         .causal
         .as_ref()
-        .is_some_and(|causal| causal.is_copartitioned)
+        .is_some_and(|causal| causal.config.scope.is_copartitioned)
     {
         return builder;
     }

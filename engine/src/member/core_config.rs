@@ -133,12 +133,6 @@ pub(super) fn new_gate(settings: &Settings) -> EngineGate {
         ..causal.config.clone()
     };
     let mut gate = CausalGate::new(config);
-    if causal.is_copartitioned {
-        gate = gate.copartitioned();
-    }
-    if causal.follows_lineage {
-        gate = gate.follow_lineage();
-    }
     for topic in &causal.forgotten_topics {
         gate.forget_topic(*topic);
     }

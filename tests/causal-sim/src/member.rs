@@ -142,20 +142,10 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn start(scenario: &Scenario, slots: usize, config: CausalConfig) -> Self {
         let leases = Arc::new(Leases::default());
-        let gate = if scenario.is_copartitioned {
-            CausalGate::new(config).copartitioned()
-        } else {
-            CausalGate::new(config)
-        };
-        let gate = if scenario.has_lineages {
-            gate.follow_lineage()
-        } else {
-            gate
-        };
         let mut core = Core::with_config(
             scenario.core.clone(),
             Arc::clone(&leases),
-            gate,
+            CausalGate::new(config),
             Timestamp::ZERO,
         );
         for _ in 0..slots {

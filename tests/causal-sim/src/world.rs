@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keyway_causal::CausalConfig;
+use keyway_causal::{CausalConfig, Scope};
 use keyway_core::Timestamp;
 use keyway_sim::driver::Rng;
 
@@ -71,6 +71,10 @@ impl World {
         let broker = Broker::new(&scenario);
         let consumed_partitions = broker.consumed_partitions;
         let config = CausalConfig {
+            scope: Scope {
+                is_copartitioned: scenario.is_copartitioned,
+                follows_lineage: scenario.has_lineages,
+            },
             accept_lost_frontier: scenario.accepts_loss,
             ..CausalConfig::default()
         };

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use keyway_causal::{
-    CarriesCauses, Causes, CausesView, Channel, GroupPartition, Lineage, Position,
+    CarriesCauses, Causes, CausesView, Channel, GroupPartition, Lineage, Position, Scope,
 };
 use keyway_offsets::{HoleMap, Offset};
 
@@ -20,7 +20,7 @@ use crate::api::errors::group::GroupError;
 use crate::api::hooks::{LogReader, Visited};
 use crate::api::record::Record;
 use crate::base::runbook;
-use crate::cluster::jobs::causal::{GroupSnapshot, Scope, name_of};
+use crate::cluster::jobs::causal::{GroupSnapshot, name_of};
 use crate::kafka::{ClientError, TopicPartition};
 
 /// The delivered past of each joining partition that has one.

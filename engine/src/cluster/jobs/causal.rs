@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_causal::{Causes, Channel, GroupPartition, Position, Reading, Shard, TopicId};
+use keyway_causal::{Causes, Channel, GroupPartition, Position, Reading, Scope, Shard, TopicId};
 use keyway_offsets::{HoleMap, Offset, Partition};
 use keyway_rider::Rider;
 
@@ -52,13 +52,6 @@ impl CommitOrder {
             Shard::of(rider).and_then(|it| it.highest_complete),
         )
     }
-}
-
-/// Which of its causes a record waits for.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Scope {
-    pub(crate) is_copartitioned: bool,
-    pub(crate) follows_lineage: bool,
 }
 
 /// The response to a [`CausalQuery`].

@@ -109,7 +109,7 @@ impl Builder {
         let riders = self.checked_riders(revoke_wait.base)?;
         if let Some(causal) = &self.causal {
             self.check_causal(causal, &routes, &subscription)?;
-            if causal.is_copartitioned {
+            if causal.config.scope.is_copartitioned {
                 use_range_assignor(&mut self.client).map_err(|setting| BuildError::NotWithCausal {
                     setting,
                     why: "`copartitioned` needs partitions with equal numbers on one member: remove the property, \

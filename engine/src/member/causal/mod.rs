@@ -41,7 +41,7 @@ use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::causal::delivered::DeliveredPast;
 use crate::cluster::jobs::causal::{
-    CausalQuery, CausalResponse, CommitOrder, GroupQuery, GroupSnapshot, Scope,
+    CausalQuery, CausalResponse, CommitOrder, GroupQuery, GroupSnapshot,
 };
 use crate::cluster::jobs::restore::RestoreResponse;
 use crate::cluster::jobs::topics::TopicIdsFetched;
@@ -59,7 +59,6 @@ const UNKNOWN_TOPIC_THRESHOLD: u32 = 2;
 /// The state of causal delivery's requests to the cluster.
 pub(crate) struct Causal {
     subscription: Arc<Subscription>,
-    scope: Scope,
     /// When to request the group's commits again, after an unusable response or a change of topics.
     retry_group_at: Option<Timestamp>,
     blocked_restores: BlockedRestores,
@@ -100,10 +99,6 @@ impl Causal {
 
         Some(Self {
             subscription: Arc::clone(&settings.subscription),
-            scope: Scope {
-                is_copartitioned: causal.is_copartitioned,
-                follows_lineage: causal.follows_lineage,
-            },
             retry_group_at: None,
             blocked_restores: BlockedRestores::default(),
             gated: None,
@@ -206,7 +201,7 @@ impl Causal {
             writer: writer
                 .or(self.gated.as_ref().map(|it| it.writer))
                 .unwrap_or_default(),
-            scope: self.scope,
+            scope: gate.config().scope,
             restored: id.map_or_else(Vec::new, |_| self.blocked_restores.partitions()),
         }));
     }

@@ -46,17 +46,15 @@ impl Causal {
         let mut heads = Vec::with_capacity(status.heads.len());
         for head in &status.heads {
             let since = *since.entry((head.slot, head.offset)).or_insert(now);
-            let is_exact = gate.awaited_ancestor(head.slot, head.offset).is_some();
             heads.push(HeldHead {
                 partition: slots.partition(head.slot).clone(),
                 offset: head.offset.get(),
                 waits_for: now.since(since),
-                held_in_partition: gate.waiting_in(head.slot),
+                held_in_partition: head.held_in_partition,
                 blockers: head
                     .blockers
                     .iter()
-                    .enumerate()
-                    .map(|(index, blocker)| blocker_to_cause(gate, blocker, is_exact && index == 0))
+                    .map(|blocker| blocker_to_cause(gate, blocker))
                     .collect(),
             });
         }
@@ -75,7 +73,7 @@ impl Causal {
             sends_refused: status.sends_refused.map(|why| why.to_string()),
             demotions: self.stats.restart_count,
             rebuilding: self.stats.scanned_records,
-            lineage_fallbacks: gate.lineage_fallbacks(),
+            lineage_fallbacks: status.lineage_fallbacks,
             failure: self.last_error.clone(),
         };
         self.warn_if_near_budget(&status, now);
@@ -105,7 +103,7 @@ impl Causal {
     }
 }
 
-fn blocker_to_cause(gate: &CausalGate, blocker: &Blocker, is_exact: bool) -> Cause {
+fn blocker_to_cause(gate: &CausalGate, blocker: &Blocker) -> Cause {
     let channel = blocker.channel;
     // The gate knows the topic name of every partition that a record waits for.
     let topic = gate.topic_name(channel.topic()).unwrap_or_default();
@@ -113,7 +111,7 @@ fn blocker_to_cause(gate: &CausalGate, blocker: &Blocker, is_exact: bool) -> Cau
     Cause {
         partition: TopicPartition::new(topic, partition),
         needed: blocker.needed_below.get() - 1,
-        is_exact,
+        is_exact: blocker.is_exact,
         settled: blocker.settled_below.get() - 1,
         whose: blocker.whose.name(),
     }

@@ -63,7 +63,7 @@ impl Records {
             group_share: GroupShare::new(settings.group_rate.is_some()),
             lanes: LaneAssigner::new(settings, seed),
             partitioners: causal
-                .is_some_and(|settings| settings.causal.is_copartitioned)
+                .is_some_and(|settings| settings.causal.config.scope.is_copartitioned)
                 .then(PartitionerCheck::default),
             delivery: Delivery::new(settings),
             skips_wakes: settings.skips_wakes,

@@ -145,7 +145,6 @@ pub(crate) struct Setup {
     /// The broker's limit for offset metadata, in characters.
     pub(crate) cap_chars: usize,
     pub(crate) config: CausalConfig,
-    pub(crate) follows_lineage: bool,
     pub(crate) is_transactional: bool,
 }
 
@@ -157,7 +156,6 @@ impl Default for Setup {
             records: 100_000,
             cap_chars: 4_096,
             config: CausalConfig::default(),
-            follows_lineage: false,
             is_transactional: false,
         }
     }
@@ -220,11 +218,6 @@ impl Bench {
             ..Config::default()
         };
         let gate = CausalGate::new(setup.config.clone());
-        let gate = if setup.follows_lineage {
-            gate.follow_lineage()
-        } else {
-            gate
-        };
         let mut core =
             Core::with_config(config, Arc::new(Leases::default()), gate, Timestamp::ZERO);
         let slots: u32 = setup

@@ -169,7 +169,7 @@ fn status_shows_cause_beyond_log_end() {
     assert_eq!(status.held, 1);
     let blocker = &status.heads[0].blockers[0];
     assert_eq!((blocker.channel, blocker.needed_below.get()), (a0(), 5));
-    assert_eq!(blocker.settled_below.get(), 1);
+    assert_eq!((blocker.settled_below.get(), blocker.is_exact), (1, false));
     bench.deliver(A0, &[(4, &[])]);
     bench.finish(A0, 4);
     assert!(bench.is_running(B0, 0));

@@ -26,11 +26,8 @@ fn descendant(ancestors: &[(Channel, i64)], seen: &[(Channel, i64)]) -> Payload 
 }
 
 /// Returns a member that follows lineages and owns `slots`, in a group that has committed every partition.
-fn follower(setup: Setup, slots: &[u32]) -> (Bench, Committed) {
-    let setup = Setup {
-        follows_lineage: true,
-        ..setup
-    };
+fn follower(mut setup: Setup, slots: &[u32]) -> (Bench, Committed) {
+    setup.config.scope.follows_lineage = true;
     let mut committed = Committed::default();
     let mut first = Bench::with(setup.clone());
     for slot in 0..setup.topics.iter().map(|topic| topic.2).sum() {
@@ -55,8 +52,11 @@ fn waits_for_its_ancestors_alone() {
     );
     bench.finish(A0, 1);
     assert!(!bench.is_running(B0, 0));
-    let awaited = bench.core.gate().awaited_ancestor(PartitionSlot(B0), at(0));
-    assert_eq!(awaited, Some((a1(), position(1))));
+    let awaited = &bench.core.gate().status().heads[0].blockers[0];
+    assert_eq!(
+        (awaited.channel, awaited.needed_below, awaited.is_exact),
+        (a1(), at(2), true)
+    );
     bench.finish(A1, 1);
     assert!(bench.is_running(B0, 0));
 }
@@ -150,7 +150,12 @@ fn whole_stamp_applies_if_a_shard_could_overflow() {
             let record = descendant(&[], &Vec::from_iter(seen));
             bench.deliver_payloads(partitions, vec![(0, record)]);
             assert_eq!(bench.is_running(partitions, 0), fits);
-            let fallbacks = bench.core.gate().lineage_fallbacks().expect("it follows");
+            let fallbacks = bench
+                .core
+                .gate()
+                .status()
+                .lineage_fallbacks
+                .expect("it follows");
             assert_eq!(fallbacks.shard_full, u64::from(!fits));
             if fits {
                 bench.commit(&mut committed);

@@ -194,7 +194,9 @@ impl CausalReader {
             if let (Some((channel, _)), Ok(committed)) = (channel, committed) {
                 let offset = committed.offset.and_then(Offset::new);
                 offsets.push((*channel, offset));
-                if let Some(offset) = offset.filter(|_| self.settings.causal.follows_lineage) {
+                if let Some(offset) =
+                    offset.filter(|_| self.settings.causal.config.scope.follows_lineage)
+                {
                     let commit = (offset, &committed.metadata[..]);
                     let map = foreign_map(*channel, &partition, commit, self.max_window);
                     maps.extend(map.map(|map| (*channel, map)));
