@@ -49,22 +49,17 @@ impl Causes {
     /// Returns the header's value. Equal sets have equal values.
     pub fn encode(&self) -> Vec<u8> {
         let mut value = Vec::with_capacity(self.encoded_len());
-        self.encode_into(&mut value);
-        value
-    }
-
-    /// Appends the header's value to `to`.
-    pub fn encode_into(&self, to: &mut Vec<u8>) {
-        to.push(VERSION);
-        varint::write(self.groups.len() as u64, to);
+        value.push(VERSION);
+        varint::write(self.groups.len() as u64, &mut value);
         for TopicEntries { topic, entries } in &self.groups {
-            to.extend_from_slice(&topic.bytes());
-            varint::write(entries.len() as u64, to);
+            value.extend_from_slice(&topic.bytes());
+            varint::write(entries.len() as u64, &mut value);
             for &(partition, position) in entries {
-                varint::write(partition.into(), to);
-                to.extend_from_slice(&position.get().to_be_bytes());
+                varint::write(partition.into(), &mut value);
+                value.extend_from_slice(&position.get().to_be_bytes());
             }
         }
+        value
     }
 
     /// Returns the length of the header's value in bytes.
@@ -157,29 +152,15 @@ impl Causes {
         }
     }
 
-    /// Removes the entry for the partition `channel`.
-    pub fn remove(&mut self, channel: Channel) {
-        let Ok(group) = self.find_topic(channel.topic()) else {
-            return;
-        };
-        let entries = &mut self.groups[group].entries;
-        if let Ok(at) = search_partition(entries, channel.partition()) {
-            entries.remove(at);
-            if entries.is_empty() {
-                self.groups.remove(group);
-            }
-        }
-    }
-
     /// Removes the entries for all partitions of `topic`.
-    pub fn remove_topic(&mut self, topic: TopicId) {
+    pub(crate) fn remove_topic(&mut self, topic: TopicId) {
         if let Ok(at) = self.find_topic(topic) {
             self.groups.remove(at);
         }
     }
 
     /// Removes all entries for which `keep` returns false.
-    pub fn retain(&mut self, mut keep: impl FnMut(Channel, Position) -> bool) {
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(Channel, Position) -> bool) {
         self.groups.retain_mut(|TopicEntries { topic, entries }| {
             entries
                 .retain(|&(partition, position)| keep(Channel::valid(*topic, partition), position));
@@ -268,12 +249,6 @@ impl FromIterator<(Channel, Position)> for Causes {
             }
         }
         causes
-    }
-}
-
-impl Extend<(Channel, Position)> for Causes {
-    fn extend<I: IntoIterator<Item = (Channel, Position)>>(&mut self, entries: I) {
-        self.merge_all(&entries.into_iter().collect());
     }
 }
 

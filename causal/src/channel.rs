@@ -3,7 +3,6 @@
 use std::fmt;
 
 use keyway_offsets::Offset;
-use thiserror::Error;
 
 use crate::topic::TopicId;
 
@@ -66,9 +65,6 @@ impl fmt::Display for Channel {
 pub struct Position(i64);
 
 impl Position {
-    /// Offset 0, the first offset of a partition.
-    pub const ZERO: Self = Self(0);
-
     /// The highest offset that a causes header can contain.
     pub const MAX: Self = Self(i64::MAX - 1);
 
@@ -104,41 +100,13 @@ impl Position {
 
     /// Returns the offset of the record.
     pub fn offset(self) -> Offset {
-        self.into()
+        // A `Position` is never negative, so the fallback is unreachable.
+        Offset::new(self.0).unwrap_or(Offset::ZERO)
     }
 }
 
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
-    }
-}
-
-/// The error for offset 2^63 - 1, which no record can have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error(
-    "offset {} is above the highest offset that a record can have",
-    i64::MAX
-)]
-pub struct NoPosition;
-
-impl TryFrom<Offset> for Position {
-    type Error = NoPosition;
-
-    fn try_from(offset: Offset) -> Result<Self, NoPosition> {
-        Self::new(offset.get()).ok_or(NoPosition)
-    }
-}
-
-impl From<Position> for Offset {
-    fn from(position: Position) -> Self {
-        // A `Position` is never negative, so the fallback is unreachable.
-        Self::new(position.0).unwrap_or(Self::ZERO)
-    }
-}
-
-impl From<Position> for i64 {
-    fn from(position: Position) -> Self {
-        position.0
     }
 }

@@ -191,11 +191,6 @@ impl CausalClock {
         self.frontier.encode()
     }
 
-    /// Returns the length of [`stamp`](Self::stamp) in bytes. It counts toward the broker's `max.message.bytes`.
-    pub fn stamp_len(&self) -> usize {
-        self.frontier.encoded_len()
-    }
-
     /// Appends the causes header to the headers of an outgoing record and, [`with_lineage`](Self::with_lineage), the
     /// lineage header. A lineage that was copied from another record is removed.
     ///

@@ -277,21 +277,6 @@ pub enum ShardError {
     },
 }
 
-impl ShardError {
-    /// Returns the name of the error in the output of the `keyway` command.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::NotAShard => "not_a_shard",
-            Self::Version { .. } => "version",
-            Self::Truncated { .. } => "truncated",
-            Self::Trailing { .. } => "trailing",
-            Self::BadNumber { .. } => "bad_number",
-            Self::TopicZero { .. } => "topic_zero",
-            Self::NotCanonical { .. } => "not_canonical",
-        }
-    }
-}
-
 impl From<ReadError> for ShardError {
     fn from(error: ReadError) -> Self {
         let ReadError { kind, offset, part } = error;

@@ -9,14 +9,14 @@ use crate::view::CausesView;
 pub const HEADER: &str = "parsley.causes";
 
 /// The prefix that an application's own headers must not have.
-pub const RESERVED_PREFIX: &str = "parsley.";
+const RESERVED_PREFIX: &str = "parsley.";
 
 /// Returns true if an application must not use this name for a header of its own.
 pub fn is_reserved(name: impl AsRef<[u8]>) -> bool {
     name.as_ref().starts_with(RESERVED_PREFIX.as_bytes())
 }
 
-/// The error for an application header whose name starts with [`RESERVED_PREFIX`].
+/// The error for an application header whose name starts with `parsley.`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "the record has a header `{name}`, and names that begin with `{RESERVED_PREFIX}` are reserved: leave it out"
@@ -30,7 +30,7 @@ pub struct ReservedHeader {
 ///
 /// # Errors
 /// If a name is reserved. The error contains the first such name.
-pub fn check_names<N: AsRef<[u8]>>(
+pub(crate) fn check_names<N: AsRef<[u8]>>(
     names: impl IntoIterator<Item = N>,
 ) -> Result<(), ReservedHeader> {
     match names.into_iter().find(|name| is_reserved(name)) {

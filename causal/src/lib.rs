@@ -17,18 +17,14 @@ mod view;
 use keyway_rider::varint;
 
 pub use causes::Causes;
-pub use channel::{Channel, MAX_PARTITION, NoPosition, Position};
+pub use channel::{Channel, MAX_PARTITION, Position};
 pub use clock::CausalClock;
 pub use error::{CausesError, Part, ShardError};
 pub use gate::{
-    Blocker, CAUSES_BUDGET, CarriesCauses, CausalConfig, CausalGate, CausalStatus, CausalStop,
-    Counters, GroupPartition, HeldRecord, LineageFallbacks, Reading, SHARD_BUDGET, Scope,
-    StampError, Whose,
+    Blocker, CarriesCauses, CausalConfig, CausalGate, CausalStatus, CausalStop, Counters,
+    GroupPartition, HeldRecord, LineageFallbacks, Reading, Scope, StampError, Whose,
 };
-pub use header::{
-    HEADER, HeaderValue, RESERVED_PREFIX, ReservedHeader, check_names, find_causes, find_value,
-    is_reserved,
-};
+pub use header::{HEADER, HeaderValue, ReservedHeader, find_causes, find_value, is_reserved};
 pub use lineage::{Ancestor, LINEAGE_HEADER, Lineage, LineageError, LineageValue};
 pub use sections::sections_of;
 pub use shard::Shard;

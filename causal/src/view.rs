@@ -96,11 +96,6 @@ impl<'a> CausesView<'a> {
         self.bytes
     }
 
-    /// Returns true if there are no causes.
-    pub const fn is_empty(&self) -> bool {
-        self.groups.is_empty()
-    }
-
     /// Returns the topics with their entries, in order.
     pub const fn topics(&self) -> Topics<'a> {
         Topics {
@@ -134,8 +129,7 @@ impl<'a> TopicCauses<'a> {
     }
 
     /// Returns the number of the topic's partitions in the header, at least one.
-    #[allow(clippy::len_without_is_empty)]
-    pub const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.count
     }
 

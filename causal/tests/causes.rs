@@ -1,4 +1,4 @@
-//! Tests adding to and removing from sets of causes.
+//! Tests merging and reading sets of causes.
 
 use keyway_causal::{CausalClock, Causes, CausesView, HEADER, MAX_PARTITION};
 
@@ -73,26 +73,6 @@ fn entry_covers_lower_positions() {
     }
 }
 
-/// A topic without entries would make the header undecodable.
-#[test]
-fn remove_drops_empty_topics() {
-    let mut set = causes(&[(1, 0, 1), (1, 5, 1), (2, 0, 1), (3, 0, 1), (3, 1, 1)]);
-    set.remove(channel(1, 0));
-    set.remove(channel(1, 1));
-    set.remove(channel(9, 0));
-    set.remove(channel(2, 0));
-    set.remove_topic(topic(3));
-    set.remove_topic(topic(4));
-    assert_eq!(set, causes(&[(1, 5, 1)]));
-    assert_eq!((set.len(), set.topics().len()), (1, 1));
-    set.remove(channel(1, 5));
-    assert!(set.is_empty());
-    assert_eq!(set.encode(), [1, 0]);
-    let mut set = causes(&[(1, 0, 1), (1, 5, 2), (2, 0, 1)]);
-    set.retain(|_, position| position > at(1));
-    assert_eq!(set, causes(&[(1, 5, 2)]));
-}
-
 #[test]
 fn iteration_is_sorted_by_channel() {
     let set = causes(&[(2, 0, 4), (1, 300, 2), (1, 2, 1)]);
@@ -117,7 +97,7 @@ fn iteration_is_sorted_by_channel() {
     let header = CausesView::parse(&value).unwrap();
     let lengths: Vec<_> = header
         .topics()
-        .map(|group| (group.topic(), group.len()))
+        .map(|group| (group.topic(), group.entries().count()))
         .collect();
     assert_eq!(lengths, [(topic(1), 2), (topic(2), 1)]);
     assert!(header.iter().eq(entries));
@@ -143,9 +123,6 @@ fn encoded_len_matches_encoding() {
             (expected, expected)
         );
     }
-    let mut behind = vec![0xff];
-    set.encode_into(&mut behind);
-    assert_eq!(behind[1..], set.encode());
 }
 
 /// Looks up offsets by partition, including the highest possible partition number. A partition without an entry gives
@@ -171,7 +148,6 @@ fn clock_stamps_records_and_their_causes() {
         clock.stamp(),
         causes(&[(1, 0, 9), (2, 4, 3), (3, 1, 0)]).encode()
     );
-    assert_eq!(clock.stamp_len(), clock.stamp().len());
     assert_eq!(format!("{clock:?}"), "CausalClock(3 channels)");
 }
 

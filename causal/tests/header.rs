@@ -2,8 +2,7 @@
 
 use keyway_causal::{
     CausalClock, Causes, CausesError, CausesView, Channel, HEADER, InvalidTopicId, MAX_PARTITION,
-    Part, Position, RESERVED_PREFIX, ReservedHeader, TopicId, check_names, find_causes,
-    is_reserved,
+    Part, Position, TopicId, find_causes, is_reserved,
 };
 use keyway_offsets::Offset;
 
@@ -76,7 +75,7 @@ fn empty_causes_still_have_a_header() {
     assert_eq!(Causes::default().encode(), EMPTY);
     assert_eq!(CausalClock::new().stamp(), EMPTY);
     let view = find(&[(HEADER, Some(EMPTY))]).unwrap().unwrap();
-    assert!(view.is_empty() && view.topics().next().is_none() && view.iter().next().is_none());
+    assert!(view.topics().next().is_none() && view.iter().next().is_none());
 }
 
 #[test]
@@ -89,24 +88,17 @@ fn stamp_rejects_existing_stamp() {
     clock.stamp_onto(&mut headers).unwrap();
     assert_eq!(headers[1], (HEADER.to_owned(), Some(clock.stamp())));
     let before = headers.clone();
-    let name = HEADER.to_owned();
-    assert_eq!(clock.stamp_onto(&mut headers), Err(ReservedHeader { name }));
+    assert_eq!(clock.stamp_onto(&mut headers).unwrap_err().name, HEADER);
     assert_eq!(headers, before);
 }
 
 #[test]
 fn whole_prefix_is_reserved() {
-    for name in [
-        HEADER,
-        RESERVED_PREFIX,
-        "parsley.anything",
-        "parsley.causes ",
-    ] {
+    for name in [HEADER, "parsley.", "parsley.anything", "parsley.causes "] {
         assert!(is_reserved(name), "{name}");
-        let error = check_names(["a", name]).unwrap_err();
+        let mut headers = vec![("a", Vec::new()), (name, Vec::new())];
+        let error = CausalClock::new().stamp_onto(&mut headers).unwrap_err();
         assert_eq!(error.name, name);
-        let mut headers = vec![(name, Vec::new())];
-        assert!(CausalClock::new().stamp_onto(&mut headers).is_err());
     }
     for name in [
         "",
@@ -118,7 +110,6 @@ fn whole_prefix_is_reserved() {
         assert!(!is_reserved(name), "{name}");
     }
     assert!(is_reserved(&b"parsley.\xff"[..]));
-    assert_eq!(check_names::<&str>([]), Ok(()));
 }
 
 #[test]
@@ -325,8 +316,6 @@ fn position_always_has_next_offset() {
         (at(7).get(), at(7).next().get(), at(7).offset().get()),
         (7, 8, 7)
     );
-    assert_eq!(Position::try_from(Offset::ZERO), Ok(Position::ZERO));
-    assert!(Position::try_from(Offset::MAX).is_err());
     assert_eq!(Position::before(Offset::ZERO), None);
     assert_eq!(Position::before(Offset::MAX), Some(Position::MAX));
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use keyway_causal::{Causes, CausesView, Channel, MAX_PARTITION, Shard, TopicId};
+use keyway_causal::{Causes, CausesView, Channel, MAX_PARTITION, Shard, ShardError, TopicId};
 
 use crate::common::{at, env_or, offset, topic};
 
@@ -155,16 +155,13 @@ fn assert_all_occurred(outcomes: &BTreeMap<&str, u64>, names: &[&str]) {
 fn corrupt_headers_decode_or_fail_cleanly() {
     let sample_cause_sets = sample_cause_sets(&mut Rng::with_seed(1));
     let values: Vec<_> = sample_cause_sets.iter().map(Causes::encode).collect();
-    let mut written = Vec::new();
     let outcomes = fuzz_decoder(&values, corrupt_header, |value| {
         let view = CausesView::parse(value);
         let causes = Causes::decode(value);
         assert_eq!(view.as_ref().err(), causes.as_ref().err());
         match causes {
             Ok(causes) => {
-                written.clear();
-                causes.encode_into(&mut written);
-                assert_eq!(written, value);
+                assert_eq!(causes.encode(), value);
                 assert!(view.unwrap().iter().eq(causes.iter()));
                 "ok"
             }
@@ -219,7 +216,14 @@ fn corrupt_shards_decode_or_fail_cleanly() {
                 assert!(Shard::is_shard(rider));
                 "ok"
             }
-            Err(error) => error.name(),
+            Err(ShardError::NotAShard) => "not_a_shard",
+            Err(ShardError::Version { .. }) => "version",
+            Err(ShardError::Truncated { .. }) => "truncated",
+            Err(ShardError::Trailing { .. }) => "trailing",
+            Err(ShardError::BadNumber { .. }) => "bad_number",
+            Err(ShardError::TopicZero { .. }) => "topic_zero",
+            Err(ShardError::NotCanonical { .. }) => "not_canonical",
+            Err(error) => panic!("an unexpected kind of error: {error}"),
         },
     );
     assert_all_occurred(

@@ -74,10 +74,7 @@ proptest! {
         prop_assert_eq!(merged.len(), model.len());
         for (&channel, &position) in &model {
             prop_assert_eq!(merged.get(channel), Some(position));
-            merged.remove(channel);
-            prop_assert_eq!(merged.get(channel), None);
         }
-        prop_assert_eq!(merged, Causes::new());
     }
 
     #[test]
@@ -93,18 +90,16 @@ proptest! {
     #[test]
     fn all_merge_methods_agree(one in entries(), other in entries()) {
         let (own, other_set): (Causes, Causes) = (one.iter().copied().collect(), other.iter().copied().collect());
-        let (mut by_set, mut by_header, mut by_entry, mut extended) = (own.clone(), own.clone(), own.clone(), own.clone());
+        let (mut by_set, mut by_header, mut by_entry) = (own.clone(), own.clone(), own.clone());
         let value = other_set.encode();
         let has_changed = by_set.merge_all(&other_set);
         prop_assert_eq!(by_header.merge_header(&CausesView::parse(&value).unwrap()), has_changed);
         let each = other.iter().map(|&(channel, position)| by_entry.merge(channel, position));
         let each: Vec<bool> = each.collect();
-        extended.extend(other.iter().copied());
         prop_assert_eq!(each.contains(&true), has_changed);
         prop_assert_eq!(by_set != own, has_changed);
         prop_assert_eq!(&by_set, &by_header);
         prop_assert_eq!(&by_set, &by_entry);
-        prop_assert_eq!(&by_set, &extended);
         prop_assert!(by_set.iter().eq(model(&[one, other].concat())));
     }
 

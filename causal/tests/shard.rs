@@ -329,7 +329,7 @@ fn errors_report_byte_offset() {
     ] {
         let error = Shard::decode(&rider).unwrap_err();
         assert_eq!(error, expected, "{rider:02x?}");
-        assert!(!error.to_string().is_empty() && !error.name().is_empty());
+        assert!(!error.to_string().is_empty());
     }
 }
 

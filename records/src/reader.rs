@@ -11,7 +11,7 @@ use crate::record::{Length, Record, block_length, check_prefix, decode_record};
 
 /// The default maximum block length that a reader accepts. Kafka stores a batch's length in an i32, so no record comes
 /// near this; a longer block is corrupt.
-pub const MAX_BLOCK_BYTES: u64 = 1 << 31;
+const MAX_BLOCK_BYTES: u64 = 1 << 31;
 
 /// Reads blocks until the file ends.
 ///
@@ -42,7 +42,7 @@ impl<R: Read> RecordReader<R> {
         }
     }
 
-    /// Sets the maximum block length. The default is [`MAX_BLOCK_BYTES`].
+    /// Sets the maximum block length. The default is 2 GiB.
     #[must_use]
     pub const fn with_max_block_bytes(mut self, bytes: u64) -> Self {
         self.max_block_bytes = bytes;

@@ -32,13 +32,11 @@ pub struct Scope {
 }
 
 /// The default of [`CausalConfig::causes_budget`].
-#[doc(alias = "max header size")]
-pub const CAUSES_BUDGET: usize = 256 << 10;
+const CAUSES_BUDGET: usize = 256 << 10;
 
 /// The default of [`CausalConfig::shard_budget`]: what fits in the brokers' default offset metadata limit of 4,096
 /// characters, minus the envelope.
-#[doc(alias = "max shard size")]
-pub const SHARD_BUDGET: usize = 3_069;
+const SHARD_BUDGET: usize = 3_069;
 
 impl Default for CausalConfig {
     fn default() -> Self {

@@ -84,9 +84,7 @@ impl Frontier {
         for owned in self.slots.iter().flatten() {
             let seen = match owned.started {
                 _ if mutated(Mutant::StampWithoutRunning) => owned.shard.highest_complete,
-                _ if mutated(Mutant::StampByWatermark) => {
-                    Offset::new(owned.base.get() - 1).and_then(|below| below.try_into().ok())
-                }
+                _ if mutated(Mutant::StampByWatermark) => Position::before(owned.base),
                 started => started,
             };
             if let Some(position) = seen {
@@ -136,7 +134,8 @@ impl Frontier {
         let channels = self.known.len();
         if mutated(Mutant::MergeTakesLatest) {
             for (partition, _) in entries.clone() {
-                self.known.remove(Channel::valid(topic, partition));
+                self.known
+                    .retain(|channel, _| channel != Channel::valid(topic, partition));
             }
         }
         let mut raised = Vec::new();
@@ -453,7 +452,5 @@ impl Frontier {
 }
 
 fn raise_position(position: &mut Option<Position>, offset: Offset) {
-    if let Ok(offset) = Position::try_from(offset) {
-        *position = (*position).max(Some(offset));
-    }
+    *position = (*position).max(Position::new(offset.get()));
 }

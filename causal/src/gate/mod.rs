@@ -45,7 +45,7 @@ pub use self::arrival::CarriesCauses;
 use self::channels::Channels;
 use self::commits::Commits;
 pub use self::commits::Reading;
-pub use self::config::{CAUSES_BUDGET, CausalConfig, SHARD_BUDGET, Scope};
+pub use self::config::{CausalConfig, Scope};
 use self::frontier::Frontier;
 pub use self::group::GroupPartition;
 pub use self::lineages::LineageFallbacks;

@@ -176,7 +176,7 @@ mod tests {
 
     fn entries(partitions: impl IntoIterator<Item = u32>) -> Vec<(u32, Position)> {
         let entries = partitions.into_iter();
-        entries.map(|each| (each, Position::ZERO)).collect()
+        entries.map(|each| (each, Position::valid(0))).collect()
     }
 
     fn encode_to_vec(partitions: impl IntoIterator<Item = u32>) -> (bool, Vec<u8>) {
