@@ -95,7 +95,6 @@ impl Lineage {
     ///
     /// # Errors
     /// If the header is null or repeated.
-    #[doc(hidden)]
     pub fn find_value<'a, I, N>(headers: I) -> LineageValue<'a>
     where
         I: IntoIterator<Item = (N, Option<&'a [u8]>)>,
@@ -160,7 +159,6 @@ impl Lineage {
     }
 
     /// Returns a lineage that is never written.
-    #[doc(hidden)]
     pub fn unknown() -> Self {
         Self {
             is_incomplete: true,
@@ -169,7 +167,6 @@ impl Lineage {
     }
 
     /// Returns true if ancestors are missing, so that the lineage is never written.
-    #[doc(hidden)]
     pub fn is_incomplete(&self) -> bool {
         self.is_incomplete
     }
@@ -179,7 +176,6 @@ impl Lineage {
     ///
     /// # Errors
     /// If the input's stamp is undecodable. The lineage is unchanged.
-    #[doc(hidden)]
     pub fn add_input<N: AsRef<[u8]>>(
         &mut self,
         channel: Channel,
@@ -230,7 +226,6 @@ impl Lineage {
     }
 
     /// Returns the header for a record with this stamp, or `None` if it can't name all ancestors.
-    #[doc(hidden)]
     pub fn encode(&self, stamp: &[u8]) -> Option<Vec<u8>> {
         if self.is_incomplete {
             return None;

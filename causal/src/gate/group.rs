@@ -35,14 +35,12 @@ impl GroupPartition {
     }
 
     /// Returns the epoch of the group's topics in which the commit was written.
-    #[doc(hidden)]
     pub fn epoch(&self) -> Option<u32> {
         Some(StateDescriptor::of(&self.rider).gated?.epoch)
     }
 
     /// Returns true if the commit is older than this epoch. Whoever began that one has read the commit, and has either
     /// flagged its own shards as incomplete too, or accepted the loss. Nobody rewrites the shard of a removed topic.
-    #[doc(hidden)]
     pub fn is_before(&self, epoch: Option<u32>) -> bool {
         self.epoch().is_some_and(|own| Some(own) < epoch)
     }
@@ -127,7 +125,6 @@ impl CausalGate {
     }
 
     /// Records that the shards of a deleted topic are gone. `witness` is a partition whose commit shows that there were some.
-    #[doc(hidden)]
     pub fn shards_deleted(&mut self, witness: Channel) {
         self.losses.record_missing_shard(witness);
     }

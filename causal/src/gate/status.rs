@@ -122,14 +122,12 @@ impl CausalGate {
     }
 
     /// Returns the lowest waiting offset of each partition that has one.
-    #[doc(hidden)]
     pub fn waiting_heads(&self) -> impl Iterator<Item = (PartitionSlot, Offset)> + '_ {
         self.channels.waiting().heads()
     }
 
     /// Returns true if a record waits for all records up to an offset, in this partition or in any. Those after it are
     /// then likely to wait too.
-    #[doc(hidden)]
     pub fn has_prefix_wait(&self, slot: Option<PartitionSlot>) -> bool {
         let waiting = self.channels.waiting();
         match slot {

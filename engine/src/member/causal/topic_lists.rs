@@ -13,7 +13,7 @@ use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
 
-/// Up to this total, every partition has the list, as version 0.1.6 expects. It is a sixteenth of a default request.
+/// Up to this total, every partition has the list. It is a sixteenth of a default request.
 const MAX_TOTAL_BYTES: usize = 64_000;
 
 const HOLDERS: usize = 2;
