@@ -44,7 +44,7 @@ fn main() {
         let mut frontier = causes.clone();
         print_timing("check", || CausesView::parse(black_box(&header)).is_ok());
         print_timing("check and merge", || {
-            CausesView::parse(black_box(&header)).is_ok_and(|view| frontier.merge_header(&view))
+            CausesView::parse(black_box(&header)).is_ok_and(|view| view.merge_into(&mut frontier))
         });
         print_timing("check, merge and decide: ready", || {
             let admitted = settled.admit(OWN_PARTITION, Offset::ZERO, black_box(&mut record));

@@ -41,7 +41,7 @@ impl Causes {
     /// Decodes the causes in a header value.
     ///
     /// # Errors
-    /// Fails in the same cases as [`CausesView::parse`]. Allocation is bounded by the length of the input.
+    /// If the value is not exactly what [`encode`](Self::encode) writes. Allocation is bounded by the length of the input.
     pub fn decode(value: &[u8]) -> Result<Self, CausesError> {
         CausesView::parse(value).map(Self::from)
     }
@@ -119,15 +119,6 @@ impl Causes {
         let mut has_changed = false;
         for (topic, entries) in other.topics() {
             has_changed |= self.merge_topic(topic, entries.iter().copied(), |_, _| {});
-        }
-        has_changed
-    }
-
-    /// Merges each entry of a header. Returns true if something changed.
-    pub fn merge_header(&mut self, header: &CausesView<'_>) -> bool {
-        let mut has_changed = false;
-        for group in header.topics() {
-            has_changed |= self.merge_topic(group.topic(), group.entries(), |_, _| {});
         }
         has_changed
     }

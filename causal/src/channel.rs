@@ -21,7 +21,7 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Returns partition `partition` of `topic`, or `None` above [`MAX_PARTITION`].
+    /// Returns partition `partition` of `topic`, or `None` above `i32::MAX`.
     pub const fn new(topic: TopicId, partition: u32) -> Option<Self> {
         if partition > MAX_PARTITION {
             None
@@ -46,7 +46,7 @@ impl Channel {
         self.topic
     }
 
-    /// Returns the partition, at most [`MAX_PARTITION`]. It may come from an untrusted header, so never size an
+    /// Returns the partition, at most `i32::MAX`. It may come from an untrusted header, so never size an
     /// allocation by it.
     pub const fn partition(self) -> u32 {
         self.partition

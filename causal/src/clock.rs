@@ -13,7 +13,8 @@ use crate::lineage::{LINEAGE_HEADER, Lineage};
 /// Treat the stamp as opaque.
 ///
 /// ```
-/// use keyway_causal::{CausalClock, Channel, HEADER, Position, TopicId};
+/// # mod keyway { pub use keyway_causal as causality; }
+/// use keyway::causality::{CausalClock, Channel, HEADER, Position, TopicId};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let mut clock = CausalClock::default();
@@ -59,14 +60,15 @@ impl CausalClock {
         }
     }
 
-    /// Makes the clock write a [`Lineage`] too, so that consumers which follow lineages wait only for the records that it
+    /// Makes the clock write a lineage ([`LINEAGE_HEADER`]) too, so that consumers which follow lineages wait only for the records that it
     /// observes or sends from now on, and for their ancestors. Use one such clock per request.
     ///
     /// This is a promise that your sends depend on nothing else. For what the clock knows already, or absorbs from a
     /// clock without a lineage, consumers wait as under the stamp. Beyond 64 records the header is omitted.
     ///
     /// ```
-    /// use keyway_causal::{CausalClock, Channel, HEADER, LINEAGE_HEADER, Position};
+    /// # mod keyway { pub use keyway_causal as causality; }
+    /// use keyway::causality::{CausalClock, Channel, HEADER, LINEAGE_HEADER, Position};
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let orders = Channel::from_kafka("5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a".parse()?, 0).ok_or("no such partition")?;
@@ -125,7 +127,7 @@ impl CausalClock {
             }
         };
         if let Some(causes) = causes {
-            self.frontier.merge_header(&causes);
+            causes.merge_into(&mut self.frontier);
         }
         self.frontier.merge(channel, position);
         Ok(())
@@ -150,7 +152,8 @@ impl CausalClock {
     /// record, all earlier ones of the partition, and their causes.
     ///
     /// ```
-    /// use keyway_causal::{CausalClock, Channel, Position};
+    /// # mod keyway { pub use keyway_causal as causality; }
+    /// use keyway::causality::{CausalClock, Channel, Position};
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let orders = Channel::new("5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a".parse()?, 0).ok_or("no such partition")?;

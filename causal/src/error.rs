@@ -8,7 +8,7 @@ use crate::channel::MAX_PARTITION;
 use crate::cursor::ReadError;
 use crate::varint;
 
-/// A field of an encoded causes header or [`Shard`](crate::Shard), named in decoding errors.
+/// A field of an encoded causes header or shard, named in decoding errors.
 #[doc(alias = "field")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]

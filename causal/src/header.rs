@@ -21,6 +21,7 @@ pub fn is_reserved(name: impl AsRef<[u8]>) -> bool {
 #[error(
     "the record has a header `{name}`, and names that begin with `{RESERVED_PREFIX}` are reserved: leave it out"
 )]
+#[non_exhaustive]
 pub struct ReservedHeader {
     /// The name. Bytes that are not UTF-8 are replaced by U+FFFD.
     pub name: String,

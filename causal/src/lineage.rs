@@ -188,7 +188,7 @@ impl Lineage {
                 Ok(Some(_)) if mutated(Mutant::LineageNamesParentOnly) => {}
                 Ok(Some(inherited)) => self.inherit(&inherited, channel, position),
                 _ if mutated(Mutant::LineageDropsStamp) => {}
-                _ => _ = self.prefixes.merge_header(&stamp),
+                _ => _ = stamp.merge_into(&mut self.prefixes),
             }
         }
         self.add_record(channel, position);

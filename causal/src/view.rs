@@ -13,6 +13,7 @@
 
 use keyway_offsets::Offset;
 
+use crate::causes::Causes;
 use crate::channel::{Channel, Position};
 use crate::cursor::Cursor;
 use crate::error::{CausesError, Part};
@@ -45,7 +46,7 @@ impl<'a> CausesView<'a> {
     /// Validates a header value.
     ///
     /// # Errors
-    /// If it is not exactly what [`Causes::encode`](crate::Causes::encode) writes for some set of causes.
+    /// If it is not exactly what [`Causes::encode`] writes for some set of causes.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, CausesError> {
         Self::parse_and_compare(bytes, |_| &[]).map(|(causes, _)| causes)
     }
@@ -111,6 +112,15 @@ impl<'a> CausesView<'a> {
             let entries = group.entries();
             entries.map(move |(partition, position)| (Channel::valid(topic, partition), position))
         })
+    }
+
+    /// Merges each entry into `causes`. Returns true if something changed.
+    pub fn merge_into(&self, causes: &mut Causes) -> bool {
+        let mut has_changed = false;
+        for group in self.topics() {
+            has_changed |= causes.merge_topic(group.topic(), group.entries(), |_, _| {});
+        }
+        has_changed
     }
 }
 

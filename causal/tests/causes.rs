@@ -53,7 +53,7 @@ fn merge_takes_max_per_channel() {
         let header = CausesView::parse(&value).unwrap();
         let has_changed = expected != own;
         assert_eq!(by_set.merge_all(&other), has_changed, "{other:?}");
-        assert_eq!(by_header.merge_header(&header), has_changed, "{other:?}");
+        assert_eq!(header.merge_into(&mut by_header), has_changed, "{other:?}");
         assert_eq!((&by_set, &by_header), (&expected, &expected));
     }
 }

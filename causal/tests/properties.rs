@@ -93,7 +93,7 @@ proptest! {
         let (mut by_set, mut by_header, mut by_entry) = (own.clone(), own.clone(), own.clone());
         let value = other_set.encode();
         let has_changed = by_set.merge_all(&other_set);
-        prop_assert_eq!(by_header.merge_header(&CausesView::parse(&value).unwrap()), has_changed);
+        prop_assert_eq!(CausesView::parse(&value).unwrap().merge_into(&mut by_header), has_changed);
         let each = other.iter().map(|&(channel, position)| by_entry.merge(channel, position));
         let each: Vec<bool> = each.collect();
         prop_assert_eq!(each.contains(&true), has_changed);

@@ -21,8 +21,8 @@ fn header(value: &[u8]) {
     assert_eq!(causes.encoded_len(), value.len());
     assert!(view.iter().eq(causes.iter()));
     let mut merged = Causes::new();
-    assert_eq!(merged.merge_header(&view), !causes.is_empty());
-    assert!(!merged.merge_header(&view) && !merged.merge_all(&causes));
+    assert_eq!(view.merge_into(&mut merged), !causes.is_empty());
+    assert!(!view.merge_into(&mut merged) && !merged.merge_all(&causes));
     assert_eq!(merged, causes);
 }
 

@@ -24,7 +24,7 @@ pub enum CausalStop {
         /// The decoding error.
         fault: CausesError,
     },
-    /// A header is longer than [`CausalConfig::causes_budget`](super::CausalConfig::causes_budget).
+    /// A header is longer than `Causal::causes_budget`.
     #[error(
         "the causes of the record {channel}@{offset} take {bytes} bytes, over the budget of {budget}; raise the \
          budget, or find out which producer lists so many partitions"
@@ -39,8 +39,7 @@ pub enum CausalStop {
         /// The maximum header size in bytes.
         budget: usize,
     },
-    /// The causes header of outgoing records would be longer than
-    /// [`CausalConfig::causes_budget`](super::CausalConfig::causes_budget).
+    /// The causes header of outgoing records would be longer than `Causal::causes_budget`.
     #[error(
         "a causes header with all {channels} partitions that this group has seen would take {bytes} bytes, over the \
          budget of {budget}; raise the budget, or split the group"

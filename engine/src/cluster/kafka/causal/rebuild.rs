@@ -165,7 +165,7 @@ fn merge_record(
         .and_then(|value| value.map(CausesView::parse).transpose());
     match header {
         Ok(Some(header)) => {
-            causes.merge_header(&header);
+            header.merge_into(causes);
             Ok(())
         }
         Ok(None) => Ok(()),
