@@ -3,9 +3,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use keyway::Record;
-use keyway::causality::{LINEAGE_HEADER, is_reserved};
 use keyway::decode::Undecodable;
 use keyway::for_stages::CopiedSchemaIds;
+use keyway_causal::{LINEAGE_HEADER, is_reserved};
 
 use crate::time::from_unix_millis;
 use crate::topic::{Codec, Topic};

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use keyway::causality::sections_of;
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway::{
     Builder, Causal, CommitMode, Outcome, Record, Rider, RiderState, StopReason, TroubleKind,
 };
+use keyway_causal::sections_of;
 use keyway_tests::world::{Member, MemberBuilder, Protocol, World};
 use keyway_tests::{telemetry, wait};
 

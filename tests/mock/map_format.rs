@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use keyway::offsets::DEFAULT_CAP_CHARS;
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{CommitMode, Outcome, Record};
+use keyway_offsets::DEFAULT_CAP_CHARS;
 use keyway_tests::{count, telemetry, wait};
 
 use crate::world::{Gate, Run, WAIT_TIMEOUT, World};

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering as Atomic};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use keyway::offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, OffsetRange, encode, text};
 use keyway::rider::read;
 use keyway::testing::TestEngine;
 use keyway::{
     Assigned, BadMetadata, Builder, Keyway, Outcome, Record, Rider, RiderReason, StopReason,
     metrics,
 };
+use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, OffsetRange, encode, text};
 use keyway_tests::{count, telemetry, wait};
 
 use crate::world::{Event, Gate, OpenOnDrop, Run, WAIT_TIMEOUT, World};

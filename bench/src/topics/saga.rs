@@ -1,7 +1,7 @@
 //! Requests that pass through three services: an order, its payment and its shipment. In a saga, the shipment also closes
 //! the order. The services are simulated, so every run has the same logs.
 
-use keyway::causality::{CausalClock, Channel, HEADER, LINEAGE_HEADER, Lineage, Position};
+use keyway_causal::{CausalClock, Channel, HEADER, LINEAGE_HEADER, Lineage, Position};
 use keyway_tests::benchmarks;
 use keyway_tests::cluster::{Cluster, send_blocking};
 use rdkafka::message::{Header, OwnedHeaders};

@@ -10,9 +10,9 @@ pub(crate) mod copied_maps;
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-use keyway::causality::{Shard, sections_of};
 use keyway::group::{Commit, Group, GroupError};
 use keyway::{ClientError, Record, TopicPartition};
+use keyway_causal::{Shard, sections_of};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, KeyOffset, Offset, Progress};
 use keyway_rider::{Metadata, Rider};
 

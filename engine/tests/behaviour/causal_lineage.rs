@@ -1,9 +1,9 @@
 //! Lineages through the whole engine: which outputs get one, and what a member that follows them waits for.
 
-use keyway::causality::{Channel, HEADER, LINEAGE_HEADER, Lineage, Position, find_causes};
 use keyway::{
     Builder, Causal, CommitMode, DeadLetters, Keyway, Outcome, Output, Record, TroubleKind,
 };
+use keyway_causal::{Channel, HEADER, LINEAGE_HEADER, Lineage, Position, find_causes};
 
 use super::causal::{base_builder, encode_causes, handle, started_records};
 use super::cluster::{TestEngine, TestRecord, client, out, topic_id};

@@ -1,9 +1,9 @@
 //! The encoding of the hole map in offset metadata.
 
-use keyway::offsets::{Bound, DEFAULT_MAX_WINDOW, Offset};
-use keyway::rider::{TextFormat, bound_of, read};
 use keyway::testing::{Commit, TestEngine};
 use keyway::{Builder, CommitMode, MapFormat, Ordering, Outcome, Record};
+use keyway_offsets::{Bound, DEFAULT_MAX_WINDOW, Offset};
+use keyway_rider::{TextFormat, bound_of, read};
 
 use super::world::{SECOND, base_builder};
 

@@ -3,12 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use keyway::causality::{HEADER, Shard, sections_of};
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
-use keyway::rider::{Sections, read};
 use keyway::{
     Assigned, Builder, CommitMode, Keyway, MapFormat, Outcome, Record, Rider, RiderState,
 };
+use keyway_causal::{HEADER, Shard, sections_of};
+use keyway_rider::{Sections, read};
 
 use super::causal::{base_builder, encode_causes, handle, output_cause_offset};
 use super::cluster::{TestEngine, TestRecord, client};

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-use keyway::causality::sections_of;
 use keyway::{
     Builder, Causal, CommitMode, MapFormat, Outcome, Record, Rider, RiderState, StopReason,
     TroubleKind,
 };
+use keyway_causal::sections_of;
 
 use super::cluster::TestEngine;
 use super::world::{SECOND, base_builder, engine};

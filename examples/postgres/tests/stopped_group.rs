@@ -8,7 +8,6 @@ use std::time::Duration;
 use deadpool_postgres::Pool;
 use keyway::for_receipts::PrunedRange;
 use keyway::offsets::Offset;
-use keyway::rider::{Sections, read};
 use keyway::{
     Assigned, Builder, CommitMode, Engine, Failure, Keyway, MapFormat, Outcome, Record, Rider,
     RiderState, StartAt, TroubleKind,
@@ -16,6 +15,7 @@ use keyway::{
 use keyway_postgres::outbox;
 use keyway_receipts::Receipts;
 use keyway_receipts::deadpool_postgres_0_15::prune_forever;
+use keyway_rider::{Sections, read};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::postgres::Postgres;
 use keyway_tests::wait;

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use keyway::causality::sections_of;
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway::{
     Assigned, Engine, Keyway, Retry, Rider, RiderState, StartAt, TopicPartition, TroubleKind,
 };
+use keyway_causal::sections_of;
 use keyway_rider::descriptor::StateDescriptor;
 use keyway_tests::cluster::Config;
 use keyway_tests::{released, telemetry};

@@ -14,10 +14,10 @@ mod topic_changes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use keyway::causality::{
+use keyway::{Causal, CausalStatus, CommitMode, Outcome, Output, Record, Status, StopReason};
+use keyway_causal::{
     CausalClock, Causes, CausesView, Channel, HEADER, Position, StampError, TopicId,
 };
-use keyway::{Causal, CausalStatus, CommitMode, Outcome, Output, Record, Status, StopReason};
 use keyway_tests::checker::held;
 use keyway_tests::cluster::{Cluster, RESTARTABLE, Received, Record as Written};
 use keyway_tests::event_log::Kind;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use keyway::group::{Group, OpenTransactions};
-use keyway::offsets::{HoleMap, Limits, Offset};
-use keyway::rider::{CommitMap, Offer, RiderBytes, Sections};
 use keyway::{MapFormat, StartAt, StopReason, TroubleKind};
+use keyway_offsets::{HoleMap, Limits, Offset};
+use keyway_rider::{CommitMap, Offer, RiderBytes, Sections};
 use keyway_stages::Fault;
 use keyway_tests::cluster::RESTARTABLE;
 use keyway_tests::command::{self, JsonOutput};

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use keyway::causality::{Channel, Lineage, find_causes};
+use keyway_causal::{Channel, Lineage, find_causes};
 use keyway_offsets::Offset;
 use keyway_tests::cluster::{Produced, Received};
 use keyway_tests::event_log::{EventLog, Kind};

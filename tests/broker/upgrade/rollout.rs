@@ -271,7 +271,7 @@ impl Rollout {
             let commit = self.commit_of(partition).expect("a commit");
             let offset = Offset::new(commit.offset).expect("an offset");
             let rider = keyway_rider::read(offset, &commit.metadata, DEFAULT_MAX_WINDOW).rider;
-            let state = keyway::causality::sections_of(&rider).application;
+            let state = keyway_causal::sections_of(&rider).application;
             let count = self
                 .expected
                 .iter()

@@ -12,7 +12,7 @@ mod stored;
 
 use std::collections::BTreeMap;
 
-use keyway::causality::{Causes, Channel, Position, Shard, sections_of};
+use keyway_causal::{Causes, Channel, Position, Shard, sections_of};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
 use keyway_rider::read;
 use keyway_tests::cluster::Received;

@@ -1,10 +1,10 @@
 //! The headers of causal delivery, and the shards in its commits.
 
-use keyway::causality::{
-    CausalClock, Causes, Channel, Lineage, LineageError, Position, Shard, find_causes,
-};
 use keyway::testing::{TestEngine, TestRecord, topic_id};
 use keyway::{Builder, Causal, CommitMode, DeadLetters, Failure, Outcome, Output, Record, Rider};
+use keyway_causal::{
+    CausalClock, Causes, Channel, Lineage, LineageError, Position, Shard, find_causes,
+};
 use serde_json::{Value, json};
 
 use super::commit::Commit;

@@ -1,10 +1,10 @@
 //! A stored commit, and the calls with which a member decodes it.
 
-use keyway::causality::sections_of;
 use keyway::rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use keyway::rdkafka::{self, TopicPartitionList};
 use keyway::testing::TestEngine;
 use keyway::{ClientConfig, MapFormat};
+use keyway_causal::sections_of;
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Limits, Offset, Partition, Progress};
 use keyway_rider::{CommitMap, Metadata, MetadataError, Offer, RiderBytes, Sections};
 use serde_json::Value;

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc;
 
-use keyway::causality::Shard;
 use keyway::rdkafka::message::{Header, OwnedHeaders};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use keyway::{Builder, KeySelector, Record, Rider, Tenants};
+use keyway_causal::Shard;
 use keyway_offsets::Offset;
 use keyway_rider::ledger::Ledger;
 use serde_json::{Value, json};

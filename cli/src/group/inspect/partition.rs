@@ -1,7 +1,7 @@
 //! One partition of `keyway group inspect`, as JSON and as a row.
 
 use keyway::Rider;
-use keyway::causality::{Position, Shard};
+use keyway_causal::{Position, Shard};
 use keyway_offsets::{HoleMap, picture};
 use serde::Serialize;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use keyway::causality::{Channel, HEADER, LINEAGE_HEADER, Lineage, Position};
 use keyway::for_stages::{Sequencing, sequence};
 use keyway::testing::{TestEngine, TestRecord, topic_id};
 use keyway::{Causal, CommitMode, Outcome, Output, Record};
+use keyway_causal::{Channel, HEADER, LINEAGE_HEADER, Lineage, Position};
 
 use crate::causal::{base_builder, encode_causes};
 use crate::world::{SECOND, engine};

@@ -6,10 +6,10 @@ mod member;
 mod rider;
 
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
-use keyway::rider::ledger::Ledger;
-use keyway::rider::{Sections, read};
 use keyway::testing::TestEngine;
 use keyway::{Builder, DeadLetters, Exhausted, Retry, Rider};
+use keyway_rider::ledger::Ledger;
+use keyway_rider::{Sections, read};
 
 use crate::world::{SECOND, base_builder};
 

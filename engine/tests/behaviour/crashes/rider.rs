@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use keyway::rider::Sections;
 use keyway::{Builder, Failure, Record, Rider};
+use keyway_rider::Sections;
 
 use super::{stored_ledger, stored_rider};
 use crate::world::{SECOND, base_builder, engine};

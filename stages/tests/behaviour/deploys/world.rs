@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use keyway::causality::{Causes, Channel, HEADER, Position};
-use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset, Progress};
-use keyway::rider::read_progress;
 use keyway::{Output, TopicPartition};
+use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset, Progress};
+use keyway_rider::read_progress;
 use keyway_stages::{Application, Harness, Stage, Topic, Utf8};
 
 use super::program::{Journal, Program, SharedJournal};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyway::causality::{Causes, Shard};
+use keyway_causal::{Causes, Shard};
 use keyway_tests::event_log::{Event, Kind};
 
 use super::{Checker, PartitionId, missing_causes};

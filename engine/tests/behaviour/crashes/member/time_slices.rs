@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway::offsets::Limits;
-use keyway::rider::guaranteed_bytes;
 use keyway::testing::TestEngine;
 use keyway::{Builder, Rate, Record};
+use keyway_offsets::Limits;
+use keyway_rider::guaranteed_bytes;
 
 use super::{MAX_CRASHES, Process, STEP, feed, has_poison, is_committed};
 use crate::crashes::{dead_values, stored_ledger, stored_rider, with_dead_letters};
