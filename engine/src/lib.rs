@@ -62,12 +62,15 @@ include!(concat!(env!("OUT_DIR"), "/book.rs"));
 mod admin;
 mod api;
 mod base;
+pub mod causality;
 mod cluster;
 mod config;
 mod engine;
 pub mod group;
 mod kafka;
 mod member;
+pub mod offsets;
+pub mod rider;
 mod status;
 pub mod testing;
 mod workers;
@@ -84,12 +87,9 @@ pub use engine::for_stages;
 #[doc(hidden)]
 pub use kafka::certificates as for_tls;
 
-pub use keyway_causal as causality;
 pub use keyway_causal::TopicId;
 pub use keyway_core::{Adaptive, Exhausted, LimitReason, Ordering};
-pub use keyway_offsets as offsets;
 pub use keyway_offsets::KeySelector;
-pub use keyway_rider as rider;
 pub use keyway_rider::{BadMetadata, MapFormat, Rider, RiderState, Update};
 pub use rdkafka;
 pub use rdkafka::ClientConfig;

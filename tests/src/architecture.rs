@@ -20,7 +20,7 @@ const ENGINE: Layers = &[
     &["cluster"],
     &["member"],
     &["engine"],
-    &["group", "testing"],
+    &["causality", "group", "offsets", "rider", "testing"],
 ];
 
 const CLI: Layers = &[
