@@ -6,6 +6,7 @@
 
 mod assignments;
 mod async_handlers;
+mod batch_failures;
 mod batches;
 mod blockages;
 mod cancellation;
@@ -27,6 +28,7 @@ mod dead_letters;
 mod deferred_keys;
 mod determinism;
 mod endpoints;
+mod error_types;
 mod external_offsets;
 mod failures;
 #[cfg(feature = "serde")]

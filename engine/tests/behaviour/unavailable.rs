@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::{Context, anyhow};
 use keyway::{Builder, Exhausted, Failure, Reason, Record, Retry, decode};
 
 use super::world::{SECOND, base_builder, committed_offset, engine};
@@ -22,7 +23,7 @@ impl std::error::Error for Wrapped {}
 
 type Service = Arc<dyn Fn() -> Result<(), Reason> + Send + Sync>;
 
-const HANDLERS: [fn(Builder, Service) -> Builder; 7] = [
+const HANDLERS: [fn(Builder, Service) -> Builder; 12] = [
     |builder, call| builder.handler(decode::value(move |_: &[u8]| call(), |_: &Record, ()| ())),
     |builder, call| {
         builder.handler(move |record: &Record| {
@@ -37,6 +38,19 @@ const HANDLERS: [fn(Builder, Service) -> Builder; 7] = [
     |builder, call| builder.handler(move |_: &Record| call()),
     |builder, call| builder.handler(move |_: &Record| call().map_err(Wrapped)),
     |builder, call| builder.handler(move |_: &Record| Ok::<_, Failure>(call().map_err(Wrapped)?)),
+    |builder, call| builder.handler(move |_: &Record| call().map_err(Reason::of)),
+    |builder, call| builder.handler(move |_: &Record| call().map_err(|it| Reason::of(Wrapped(it)))),
+    |builder, call| builder.handler(move |_: &Record| call().map_err(|it| anyhow!(it))),
+    |builder, call| {
+        let codec = move |_: &[u8]| call().map_err(|it| anyhow!(it).context("no order"));
+        builder.handler(decode::value(codec, |_: &Record, ()| ()))
+    },
+    |builder, call| {
+        builder.handler(move |record: &Record| {
+            let call = Arc::clone(&call);
+            record.value_as(move |_: &[u8]| call()).context("no order")
+        })
+    },
     |builder, call| builder.batch_handler(move |_: Vec<Record>| call()),
 ];
 
