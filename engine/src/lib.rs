@@ -100,7 +100,7 @@ pub use api::context::{Fence, RecordId};
 pub use api::dead_letters::DeadLetters;
 pub use api::errors::build::BuildError;
 pub use api::errors::stop::{CommitError, Report, StopReason};
-pub use api::failure::Failure;
+pub use api::failure::{Failure, FailureAction};
 pub use api::hooks::versions::Versions;
 pub use api::observer::Observer;
 pub use api::origin::RecordOrigin;

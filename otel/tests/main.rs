@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keyway::testing::{TestEngine, TestRecord};
-use keyway::{Builder, ClientConfig, DeadLetters, Keyway, Outcome, Output, Record, Route};
+use keyway::{Builder, ClientConfig, DeadLetters, Failure, Keyway, Outcome, Output, Record, Route};
 use opentelemetry::trace::{SpanId, SpanKind, Status, TracerProvider};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
@@ -215,7 +215,7 @@ fn each_attempt_has_a_span_with_its_error() {
             1 => Outcome::Failed("down".into()),
             2 => panic!("bug"),
             3 => std::future::pending().await,
-            _ => Outcome::DeadLetter("bad".into()),
+            _ => Outcome::Failed(Failure::dead_letter("bad")),
         }
     });
     let spans = run(builder, [record_with_trace_id(7)]).0.named("process");

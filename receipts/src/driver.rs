@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use keyway::{Failure, Outcome};
+use keyway::{Failure, FailureAction};
 
 use crate::executor::READ_ONLY;
 
@@ -62,8 +62,9 @@ pub(crate) fn classify_server_error(
             .unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
     let failure = crate::classify(sqlstate, error);
-    match (failure.clone().into(), constraint) {
-        (Outcome::GiveUp(reason), Some(name)) => {
+    match (failure.action(), constraint) {
+        (FailureAction::GiveUp, Some(name)) => {
+            let reason = failure.reason();
             Failure::give_up(format!("{reason} by the constraint {name:?}"))
         }
         _ => failure,

@@ -4,7 +4,7 @@
 //! prepared statements can't take one of ours for another.
 
 use keyway::for_receipts::{CONFLICT_DELAY, postpone};
-use keyway::{Failure, Outcome};
+use keyway::{Failure, FailureAction};
 
 const STATEMENT: &str = "SELECT keyway_receipts($1)";
 
@@ -45,9 +45,9 @@ pub(crate) async fn call(
 ) -> Result<Vec<String>, Failure> {
     arguments.insert(0, operation.to_owned());
     let result = executor.query(STATEMENT, &arguments).await;
-    result.map_err(|failure| match failure.clone().into() {
+    result.map_err(|failure| match failure.action() {
         // This statement conflicts with the pruner, so a smaller batch would not help.
-        Outcome::Postpone(delay) => postpone(delay, false, failure),
+        FailureAction::Postpone { delay, .. } => postpone(delay, false, failure),
         // A backup from before the upgrade was restored.
         _ if failure.reason().as_str().contains(CASE_NOT_FOUND) => Failure::unavailable(OLD_SCHEMA),
         _ => failure,

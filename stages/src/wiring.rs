@@ -12,8 +12,8 @@ use keyway::for_stages::{
 };
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
-    Builder, ClientConfig, CommitMode, Keyway, Observer, Ordering, Outcome, Output, Reason, Record,
-    Status, StopReason, TopicPartition,
+    Builder, ClientConfig, CommitMode, Failure, Keyway, Observer, Ordering, Outcome, Output,
+    Reason, Record, Status, StopReason, TopicPartition,
 };
 
 use crate::application::Application;
@@ -193,10 +193,10 @@ impl Wiring {
         match outputs {
             Ok(outputs) => Outcome::Send(outputs),
             Err(LogicError::Record(reason)) if reason.is_unavailable() => {
-                Outcome::Unavailable(reason)
+                Failure::unavailable(reason).into()
             }
-            Err(LogicError::Record(reason)) => Outcome::GiveUp(reason),
-            Err(LogicError::Stage(fault)) => Outcome::Stop(self.record_error(*fault)),
+            Err(LogicError::Record(reason)) => Failure::give_up(reason).into(),
+            Err(LogicError::Stage(fault)) => Failure::stop(self.record_error(*fault)).into(),
         }
     }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use keyway::group::{Group, OpenTransactions};
-use keyway::{CommitMode, DeadLetters, Exhausted, Keyway, Outcome, Output, Record, Retry, StartAt};
+use keyway::{
+    CommitMode, DeadLetters, Exhausted, Failure, Keyway, Outcome, Output, Record, Retry, StartAt,
+};
 use keyway_tests::cluster::{Cluster, Produced, send_blocking};
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World};
 use keyway_tests::{count, wait};
@@ -90,7 +92,7 @@ fn outputs_and_dead_letters_are_compressed() {
             .dead_letters(DeadLetters::headers(&dead))
             .handler(move |record: &Record| match record.offset() % 2 {
                 0 => Outcome::Send(vec![Output::to(&*to).value(VALUE)]),
-                _ => Outcome::GiveUp("odd".into()),
+                _ => Outcome::Failed(Failure::give_up("odd")),
             });
         let engine = builder
             .build()

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use keyway::{
-    ClientError, DeadLetters, DeniedWhat, Engine, Exhausted, Keyway, NotReady, Outcome, Record,
-    Retry, StartAt, Status,
+    ClientError, DeadLetters, DeniedWhat, Engine, Exhausted, Failure, Keyway, NotReady, Outcome,
+    Record, Retry, StartAt, Status,
 };
 use keyway_tests::cluster::{Cluster, Received, Record as Written};
 use keyway_tests::command::{self, JsonOutput, Running, run_json};
@@ -134,7 +134,7 @@ fn dead_lettering(cluster: &Cluster, topic: &str, dead: DeadLetters) -> Engine {
         .group(&cluster.unique("g"))
         .topics([topic.to_owned()])
         .start_at(StartAt::Earliest)
-        .handler(|_: &Record| Outcome::DeadLetter("it is bad".into()))
+        .handler(|_: &Record| Outcome::Failed(Failure::dead_letter("it is bad")))
         .dead_letters(dead)
         .build()
         .expect("a valid configuration")

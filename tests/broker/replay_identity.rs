@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::mpsc::channel;
 
-use keyway::{DeadLetters, Keyway, Outcome, Record, StartAt};
+use keyway::{DeadLetters, Failure, Keyway, Outcome, Record, StartAt};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::run_json;
 use keyway_tests::{count, wait};
@@ -29,7 +29,7 @@ fn bookings(form: fn(String) -> DeadLetters, replays: &[&[&str]]) -> usize {
         .start_at(StartAt::Earliest)
         .handler(move |record: &Record| {
             sender.send(record.origin()).expect("a receiver");
-            Outcome::DeadLetter("timed out".into())
+            Outcome::Failed(Failure::dead_letter("timed out"))
         })
         .dead_letters(form(dead.clone()))
         .build()

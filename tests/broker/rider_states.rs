@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway::{
-    Builder, Causal, CommitMode, Outcome, Record, Rider, RiderState, StopReason, TroubleKind,
+    Builder, Causal, CommitMode, Failure, Outcome, Record, Rider, RiderState, StopReason,
+    TroubleKind,
 };
 use keyway_causal::sections_of;
 use keyway_tests::world::{Member, MemberBuilder, Protocol, World};
@@ -360,8 +361,8 @@ fn large_state_survives_a_full_map() {
         counter.world.fill(60_000, 60_000);
         let handler = |record: &Record| {
             if crate::pseudo_random_bit(record.offset()) {
-                let after = Some(Duration::from_secs(3_600));
-                return Outcome::Retry { after };
+                let after = Duration::from_secs(3_600);
+                return Outcome::Failed(Failure::retry_after(after, "again"));
             }
             Outcome::done_with(())
         };

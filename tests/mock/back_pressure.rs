@@ -183,7 +183,7 @@ fn stuck_large_backlogs_block_no_other_partition() {
                 .retry_delay(Duration::from_millis(50))
                 .handler(move |record: &Record| {
                     if record.key() == Some(b"stuck") && !recovered_flag.load(Atomic::Relaxed) {
-                        Outcome::Retry { after: None }
+                        Outcome::Failed("again".into())
                     } else {
                         Outcome::Done
                     }
@@ -270,7 +270,7 @@ fn stuck_key_blocks_others_at_map_limit() {
             // The handler returns at once, so that workers are sent thousands of records at a time.
             .handler(move |record: &Record| {
                 if record.key() == Some(b"stuck") && !recovered_flag.load(Atomic::Relaxed) {
-                    Outcome::Retry { after: None }
+                    Outcome::Failed("again".into())
                 } else {
                     Outcome::Done
                 }

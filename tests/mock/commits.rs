@@ -23,7 +23,7 @@
 use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
-use keyway::{CommitMode, Outcome, Record, Status, StopReason};
+use keyway::{CommitMode, Failure, Outcome, Record, Status, StopReason};
 use keyway_tests::count;
 
 use crate::world::{Gate, Run, WAIT_TIMEOUT, World};
@@ -231,9 +231,7 @@ fn learns_broker_metadata_limit() {
             .handler(|record: &Record| {
                 // Pseudo-random holes, so that the hole map is long.
                 if (record.offset() * 7_919 % 97) < 40 {
-                    Outcome::Retry {
-                        after: Some(Duration::from_secs(3600)),
-                    }
+                    Outcome::Failed(Failure::retry_after(Duration::from_secs(3600), "again"))
                 } else {
                     Outcome::Done
                 }
@@ -302,9 +300,7 @@ fn synchronous_mode_needs_no_interval() {
         builder
             .commit_mode(CommitMode::Synchronous)
             .handler(|record: &Record| match record.offset() {
-                49 => Outcome::Retry {
-                    after: Some(Duration::from_secs(3600)),
-                },
+                49 => Outcome::Failed(Failure::retry_after(Duration::from_secs(3600), "again")),
                 _ => Outcome::Done,
             })
     });

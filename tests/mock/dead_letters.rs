@@ -7,7 +7,8 @@ use std::time::Duration;
 use keyway::ClientError;
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{
-    Builder, DeadLetters, DeniedWhat, Engine, Exhausted, NotReady, Outcome, Record, Retry, Status,
+    Builder, DeadLetters, DeniedWhat, Engine, Exhausted, Failure, NotReady, Outcome, Record, Retry,
+    Status,
 };
 use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
@@ -237,7 +238,8 @@ fn many_dead_letters_keep_key_order() {
         .expect("a topic");
     world.produce(5_000, 50);
     let run = world.start(|builder| {
-        with_dead_letters(builder).handler(|_: &Record| Outcome::DeadLetter("all of them".into()))
+        with_dead_letters(builder)
+            .handler(|_: &Record| Outcome::Failed(Failure::dead_letter("all of them")))
     });
     world.until_committed(5_000);
     run.stop();

@@ -255,7 +255,8 @@ fn only_bad_batch_record_is_dead_lettered() {
 
 #[test]
 fn retry_after_keeps_its_reason() {
-    let handler = |_: &Record| Outcome::retry_after(3 * SECOND, "the bank is busy");
+    let handler =
+        |_: &Record| Outcome::Failed(Failure::retry_after(3 * SECOND, "the bank is busy"));
     let retry = Retry::every(SECOND).attempts(2, Exhausted::DeadLetter);
     let mut engine = engine(base_builder().handler(handler).retry(retry));
     engine.feed("orders", 0, "k", "v");

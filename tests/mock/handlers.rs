@@ -6,7 +6,9 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use keyway::hooks::Stored;
-use keyway::{Builder, Observer, Outcome, Record, Retry, Route, StopReason, TopicPartition};
+use keyway::{
+    Builder, Failure, Observer, Outcome, Record, Retry, Route, StopReason, TopicPartition,
+};
 
 use crate::world::{Event, Gate, World};
 
@@ -62,9 +64,9 @@ fn each_topic_has_its_own_route() {
     let run = world.start(|builder| {
         let own = Route::async_handler(|record: Record| async move {
             match record.offset() {
-                7 if record.attempt() == 1 => Outcome::Retry {
-                    after: Some(Duration::ZERO),
-                },
+                7 if record.attempt() == 1 => {
+                    Outcome::Failed(Failure::retry_after(Duration::ZERO, "again"))
+                }
                 8 => Outcome::Skip,
                 _ => Outcome::Done,
             }
@@ -174,7 +176,7 @@ fn handler_stop_leaves_record_uncommitted() {
     world.produce(20, 1);
     let run = world.start(|builder| {
         builder.handler(|record: &Record| match record.offset() {
-            11 => Outcome::Stop("the disk is full".into()),
+            11 => Outcome::Failed(Failure::stop("the disk is full")),
             _ => Outcome::Done,
         })
     });

@@ -8,7 +8,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use keyway::{Outcome, Record};
+use keyway::{Failure, Outcome, Record};
 use keyway_tests::listeners;
 
 use crate::world::World;
@@ -113,9 +113,7 @@ fn waiting_drain_does_not_spin() {
                     std::thread::sleep(MEASUREMENT_WINDOW * 2);
                     Outcome::Done
                 }
-                (1, 1) => Outcome::Retry {
-                    after: Some(MEASUREMENT_WINDOW * 2),
-                },
+                (1, 1) => Outcome::Failed(Failure::retry_after(MEASUREMENT_WINDOW * 2, "again")),
                 _ => Outcome::Done,
             },
         )

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
-use keyway::{CommitMode, Outcome, Record};
+use keyway::{CommitMode, Failure, Outcome, Record};
 use keyway_offsets::DEFAULT_CAP_CHARS;
 use keyway_tests::{count, telemetry, wait};
 
@@ -16,7 +16,7 @@ const STUCK_OFFSET: i64 = 5;
 
 fn all_but_stuck(record: &Record) -> Outcome {
     match record.offset() {
-        STUCK_OFFSET => Outcome::retry_after(Duration::from_secs(3_600), "stuck"),
+        STUCK_OFFSET => Outcome::Failed(Failure::retry_after(Duration::from_secs(3_600), "stuck")),
         _ => Outcome::Done,
     }
 }

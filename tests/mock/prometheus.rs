@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use keyway::testing::{MockBroker, TestEngine};
-use keyway::{Builder, Causal, ClientConfig, DeadLetters, Keyway, Outcome, Record};
+use keyway::{Builder, Causal, ClientConfig, DeadLetters, Failure, Keyway, Outcome, Record};
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::{listeners, telemetry, wait};
 use metrics_exporter_prometheus::PrometheusBuilder;
@@ -137,7 +137,7 @@ fn first_dead_letter_fires_alert() {
     let mut engine = in_memory_engine(|builder| {
         builder
             .dead_letters(DeadLetters::headers("dead"))
-            .handler(|_: &Record| Outcome::DeadLetter("no".into()))
+            .handler(|_: &Record| Outcome::Failed(Failure::dead_letter("no")))
     });
     let name = keyway::metrics::DEAD_LETTERS;
     let before = series_value(&engine.answer("GET", "/metrics").body, name);

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
-use keyway::{Keyway, NotReady, Outcome, Record, StopReason};
+use keyway::{Failure, Keyway, NotReady, Outcome, Record, StopReason};
 use keyway_tests::wait;
 
 use crate::world::{Gate, Run, WAIT_TIMEOUT, World};
@@ -15,9 +15,7 @@ fn world_with_holes() -> World {
     let world = World::filled(10).with_short_sessions();
     let run = world.start(|builder| {
         builder.handler(|record: &Record| match record.offset() {
-            3 | 6 => Outcome::Retry {
-                after: Some(Duration::from_secs(3600)),
-            },
+            3 | 6 => Outcome::Failed(Failure::retry_after(Duration::from_secs(3600), "again")),
             _ => Outcome::Done,
         })
     });

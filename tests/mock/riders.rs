@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use keyway::rider::read;
 use keyway::testing::TestEngine;
 use keyway::{
-    Assigned, BadMetadata, Builder, Keyway, Outcome, Record, Rider, RiderReason, StopReason,
-    metrics,
+    Assigned, BadMetadata, Builder, Failure, Keyway, Outcome, Record, Rider, RiderReason,
+    StopReason, metrics,
 };
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, OffsetRange, encode, text};
 use keyway_tests::{count, telemetry, wait};
@@ -114,9 +114,7 @@ fn commits_reach_every_budget_step() {
             .metadata_threshold(1.0);
         Run::of(builder.handler(|record: &Record| match record.offset() {
             FILLED_HOLE => Outcome::Done,
-            _ => Outcome::Retry {
-                after: Some(AN_HOUR),
-            },
+            _ => Outcome::Failed(Failure::retry_after(AN_HOUR, "again")),
         }))
     };
     let runs: Vec<(Run, usize)> = cases
@@ -288,9 +286,7 @@ fn final_commit_rider_is_restored() {
         builder
             .rider(|context| Some(format!("{:?} {}", context.reason, context.offset).into_bytes()))
             .handler(|record: &Record| match record.offset() {
-                3 => Outcome::Retry {
-                    after: Some(AN_HOUR),
-                },
+                3 => Outcome::Failed(Failure::retry_after(AN_HOUR, "again")),
                 _ => Outcome::Done,
             })
     };

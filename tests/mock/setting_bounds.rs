@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use keyway::{
-    BuildError, Builder, Circuit, CommitMode, DeadLetters, Exhausted, Outcome, Rate, Record, Retry,
+    BuildError, Builder, Circuit, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Rate,
+    Record, Retry,
 };
 
 use keyway_tests::wait;
@@ -245,9 +246,7 @@ fn running_engine_accepts_duration_max() {
     world.produce(2, 2);
     let run = world.start(|builder| {
         builder.handler(|record: &Record| match record.offset() {
-            0 => Outcome::Retry {
-                after: Some(Duration::MAX),
-            },
+            0 => Outcome::Failed(Failure::retry_after(Duration::MAX, "again")),
             _ => Outcome::Done,
         })
     });

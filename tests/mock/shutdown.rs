@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use keyway::{Outcome, Record};
+use keyway::{Failure, Outcome, Record};
 use keyway_tests::{count, wait};
 
 use crate::world::{AN_HOUR, Gate, OpenOnDrop, WAIT_TIMEOUT, World, without_timeouts};
@@ -182,12 +182,10 @@ fn drain_waits_only_for_near_retries() {
     let run = world.start(|builder| {
         without_timeouts(builder).handler(|record: &Record| {
             match (record.offset(), record.attempt()) {
-                (3, _) => Outcome::Retry {
-                    after: Some(Duration::from_secs(3600)),
-                },
-                (5, 1) => Outcome::Retry {
-                    after: Some(Duration::from_millis(800)),
-                },
+                (3, _) => Outcome::Failed(Failure::retry_after(Duration::from_secs(3600), "again")),
+                (5, 1) => {
+                    Outcome::Failed(Failure::retry_after(Duration::from_millis(800), "again"))
+                }
                 _ => Outcome::Done,
             }
         })

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway::{Outcome, Record, StopReason};
+use keyway::{Failure, Outcome, Record, StopReason};
 use keyway_tests::{count, wait};
 
 use crate::world::{WAIT_TIMEOUT, World};
@@ -16,9 +16,9 @@ fn successor_runs_only_uncommitted_records() {
     world.produce(1_000, 100);
     let first = world.start(|builder| {
         builder.handler(|record: &Record| match record.key() {
-            Some(b"7" | b"12" | b"33") => Outcome::Retry {
-                after: Some(Duration::from_secs(3600)),
-            },
+            Some(b"7" | b"12" | b"33") => {
+                Outcome::Failed(Failure::retry_after(Duration::from_secs(3600), "again"))
+            }
             _ => Outcome::Done,
         })
     });

@@ -4,7 +4,7 @@
 //!   a call hits a limit --> 3/4 of the calls in flight --> hold --> a quarter more each second --> as configured
 //! ```
 //!
-//! The calls report, and the supervisor applies the result to the engine. `Outcome::Overloaded` would lower the
+//! The calls report, and the supervisor applies the result to the engine. `Failure::overloaded` would lower the
 //! concurrency too, but it charges attempts to a record that is rejected repeatedly while others succeed.
 
 use std::fmt::Display;
@@ -93,7 +93,7 @@ impl Concurrency {
         (state.applied < state.configured).then_some(state.applied as usize)
     }
 
-    /// Reports that a call has hit a limit of the host. Returns the reason for its `Outcome::Unavailable`.
+    /// Reports that a call has hit a limit of the host. Returns the reason for its `Failure::unavailable`.
     pub(super) fn exhausted(&self, cause: Exhaustion, error: impl Display) -> Reason {
         let other_calls = self.calls.load(Ordering::Relaxed).saturating_sub(1);
         self.state().lower(cause, other_calls, Instant::now());

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use keyway::decode::Part;
 use keyway::trace::{TRACEPARENT, TRACESTATE, TraceContext};
-use keyway::{Outcome, Reason, Record};
+use keyway::{Failure, Outcome, Reason, Record};
 use keyway_registry::{Decoded, SchemaId};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -109,7 +109,7 @@ pub(super) async fn of(record: &Record, requests: &Requests) -> Result<Vec<u8>, 
     )?;
     // If the record's headers can't be decoded, a retry would fail in the same way.
     serialize(record, [key, value], decoded.value.as_ref(), requests)
-        .map_err(|error| Outcome::GiveUp(error.into()))
+        .map_err(|error| Outcome::Failed(Failure::give_up(error)))
 }
 
 fn serialize(

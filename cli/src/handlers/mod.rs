@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hyper::Uri;
-use keyway::{BatchOutcome, Outcome, Output, Record, Route};
+use keyway::{BatchOutcome, Failure, FailureAction, Outcome, Output, Record, Route};
 use keyway_registry::Registry;
 
 use crate::output::error::{CliError, FatalError};
@@ -211,7 +211,10 @@ impl Admission {
 
 /// Returns the outcome of a call that is not admitted. Its records stay incomplete while the supervisor stops the run.
 fn not_admitted<T: From<Outcome>>() -> T {
-    Outcome::Unavailable("the file of --record or --events can't be written".into()).into()
+    Outcome::Failed(Failure::unavailable(
+        "the file of --record or --events can't be written",
+    ))
+    .into()
 }
 
 /// Builds the outcome of a successfully handled record.
@@ -235,7 +238,7 @@ impl OnSuccess {
         match Output::copy_of(record, Arc::clone(topic)) {
             Ok(output) => output.into(),
             // The record's headers can't be decoded, and a retry would fail in the same way.
-            Err(unreadable) => Outcome::GiveUp(unreadable.to_string().into()),
+            Err(unreadable) => Outcome::Failed(Failure::give_up(unreadable.to_string())),
         }
     }
 
@@ -453,10 +456,7 @@ impl Bernoulli {
 /// Returns true for a failure that a broken child or replica could have caused. Overload, a postponement and a rejection are
 /// deliberate responses.
 fn is_retryable_failure(outcome: &Outcome) -> bool {
-    matches!(
-        outcome,
-        Outcome::Failed(_) | Outcome::Retry { .. } | Outcome::RetryAfter(..)
-    )
+    matches!(outcome, Outcome::Failed(failure) if matches!(failure.action(), FailureAction::Retry(_)))
 }
 
 /// Returns the error of a call that has outlasted `--handler-timeout`.

@@ -5,7 +5,7 @@ use std::sync::Once;
 use hyper::header::HeaderValue;
 use keyway::decode::Part;
 use keyway::for_command::looks_framed;
-use keyway::{Header, Outcome, Reason, Record};
+use keyway::{Failure, Header, Outcome, Reason, Record};
 use keyway_registry::for_command::{decode_key, has_key_id_header};
 use keyway_registry::{Decoded, Registry};
 
@@ -278,9 +278,9 @@ impl Requests {
 pub(super) fn undecodable(part: Part, error: Reason) -> Outcome {
     let error = error.context(format_args!("the {part} can't be decoded"));
     if error.is_unavailable() {
-        Outcome::Unavailable(error)
+        Failure::unavailable(error).into()
     } else {
-        Outcome::GiveUp(error)
+        Failure::give_up(error).into()
     }
 }
 

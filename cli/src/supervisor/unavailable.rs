@@ -180,7 +180,7 @@ fn is_group_delay(reason: &NotReady) -> bool {
 #[cfg(test)]
 mod tests {
     use keyway::testing::TestEngine;
-    use keyway::{ClientConfig, ClientError, Keyway, Outcome, Record};
+    use keyway::{ClientConfig, ClientError, Failure, Keyway, Outcome, Record};
 
     use super::*;
 
@@ -301,9 +301,10 @@ mod tests {
         let builder = Keyway::builder(ClientConfig::new())
             .group("g")
             .topics(["t"]);
-        let mut engine =
-            TestEngine::new(builder.handler(|_: &Record| Outcome::Overloaded(None, "busy".into())))
-                .expect("a valid configuration");
+        let mut engine = TestEngine::new(
+            builder.handler(|_: &Record| Outcome::Failed(Failure::overloaded("busy"))),
+        )
+        .expect("a valid configuration");
         let (mut finite, mut unbounded) = (
             AvailabilityMonitor::new(Some(Duration::ZERO)),
             AvailabilityMonitor::new(None),

@@ -10,8 +10,8 @@
 //! }));
 //! ```
 //!
-//! A record that can't be decoded is not retried, since it would fail again. Its outcome is [`Outcome::GiveUp`], with
-//! the codec's error. The route's [`Retry`](crate::Retry) decides what follows:
+//! A record that can't be decoded is not retried, since it would fail again. It fails as with [`Failure::give_up`](crate::Failure::give_up),
+//! with the codec's error. The route's [`Retry`](crate::Retry) decides what follows:
 //!
 //! | [`Retry::then`](crate::Retry::then) | the record |
 //! |---|---|
@@ -220,8 +220,8 @@ impl<T: serde::de::DeserializeOwned + 'static> Decode for Json<T> {
 }
 
 /// A key or value failed to decode. In a handler that returns a [`Failure`](crate::Failure), `?` makes this a permanent
-/// failure ([`Outcome::GiveUp`]), even if another error wraps it. If the codec returned [`Reason::unavailable`], it is
-/// [`Outcome::Unavailable`].
+/// failure ([`Failure::give_up`](crate::Failure::give_up)), even if another error wraps it. If the codec returned [`Reason::unavailable`], it is
+/// [`Failure::unavailable`](crate::Failure::unavailable).
 ///
 /// The same holds for any error type whose `Display` ends by formatting this error: a boxed error, `anyhow::Error` with
 /// or without context, or a variant with `#[error(transparent)]`. To retry the record instead, convert the error to a

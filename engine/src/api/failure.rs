@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use keyway_core::internal::Symptom;
 
+use self::FailureAction as Action;
 use crate::api::decode::Undecodable;
 use crate::api::last_formatted;
 use crate::api::outcome::{BatchOutcome, Outcome, Reason};
@@ -79,22 +80,32 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: Reason,
-    action: Action,
+    action: FailureAction,
 }
 
-/// The action to take after a failure.
+/// What follows a [`Failure`], for code that inspects one. The constructor that each variant names has the details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Action {
-    /// Retry after this delay; `None` uses the route's backoff.
+#[non_exhaustive]
+pub enum FailureAction {
+    /// A retry after the route's backoff, or after the delay of [`Failure::retry_after`].
     Retry(Option<Duration>),
+    /// [`Failure::overloaded`], or [`Failure::overloaded_for`] with its delay.
     Overloaded(Option<Duration>),
+    /// [`Failure::unavailable`].
     Unavailable,
+    /// A conflict of a database transaction, as `keyway-receipts` reports it. The record is postponed.
+    #[non_exhaustive]
     Postpone {
+        /// The delay before the record runs again.
         delay: Duration,
+        /// True if one record of a batch may have caused it.
         splits_batch: bool,
     },
+    /// [`Failure::give_up`].
     GiveUp,
+    /// [`Failure::dead_letter`].
     DeadLetter,
+    /// [`Failure::stop`].
     Stop,
 }
 
@@ -176,12 +187,18 @@ impl Failure {
         Self::connection(false, error)
     }
 
-    /// Returns a failure that is retried after `delay`. See [`Outcome::retry_after`].
+    /// Returns a failure that is retried after `delay`, instead of the route's backoff. The attempt counts like any other, so
+    /// it may be the record's last.
     pub fn retry_after(delay: Duration, error: impl Into<Failure>) -> Self {
         error.into().with_action(Action::Retry(Some(delay)))
     }
 
-    /// Returns a rejection by an overloaded dependency. See [`Outcome::Overloaded`].
+    /// Returns a rejection by an overloaded dependency, as with HTTP 429. The route lowers its concurrency, and the record
+    /// runs again after a short backoff.
+    ///
+    /// No attempt is used, and the circuit breaker does not count it. But if one record is rejected again and again
+    /// while nearly all others succeed, each further rejection is a failed attempt.
+    #[doc(alias("throttled", "TooManyRequests", "429"))]
     pub fn overloaded(error: impl Into<Failure>) -> Self {
         error.into().with_action(Action::Overloaded(None))
     }
@@ -191,23 +208,30 @@ impl Failure {
         error.into().with_action(Action::Overloaded(Some(delay)))
     }
 
-    /// Returns the failure for an outage that no record can cause. See [`Outcome::Unavailable`].
+    /// Returns the failure for an outage, such as that of a schema registry. The record runs again after a second, for as
+    /// long as that takes: no attempt is used, so it never becomes a dead letter and is never put on hold. Unlike
+    /// [`Outcome::Postpone`], this is logged and counts as time lag.
+    ///
+    /// Use it only for errors that no record can cause, since such a record would block its key forever.
     pub fn unavailable(error: impl Into<Failure>) -> Self {
         error.into().with_action(Action::Unavailable)
     }
 
-    /// Returns a failure after which the record becomes a dead letter. See [`Outcome::DeadLetter`].
+    /// Returns a failure after which the record is written to the route's dead-letter topic
+    /// ([`Route::dead_letters`](crate::Route::dead_letters)). It is complete once the broker has acknowledged the dead
+    /// letter, and its lane waits until then. On a route without such a topic the record is put on hold.
     pub fn dead_letter(error: impl Into<Failure>) -> Self {
         error.into().with_action(Action::DeadLetter)
     }
 
-    /// Returns a permanent failure, which is not retried. See [`Outcome::GiveUp`].
+    /// Returns a permanent failure, which is not retried. The route's [`Retry`](crate::Retry) decides what follows, as after a
+    /// last attempt. By default the record is put on hold: [`Exhausted::Hold`](crate::Exhausted::Hold).
     #[doc(alias("permanent", "non_retryable"))]
     pub fn give_up(error: impl Into<Failure>) -> Self {
         error.into().with_action(Action::GiveUp)
     }
 
-    /// Returns a failure that stops the engine. See [`Outcome::Stop`].
+    /// Returns a failure that stops the engine. The record stays incomplete, and runs again after the next start.
     pub fn stop(error: impl Into<Failure>) -> Self {
         error.into().with_action(Action::Stop)
     }
@@ -230,6 +254,24 @@ impl Failure {
     /// The error's text, with its source chain.
     pub fn reason(&self) -> &Reason {
         &self.reason
+    }
+
+    /// What follows this failure.
+    pub fn action(&self) -> FailureAction {
+        self.action
+    }
+
+    /// Returns true if the failure uses an attempt, or gives the record up.
+    pub(crate) fn uses_attempt(&self) -> bool {
+        matches!(
+            self.action,
+            Action::Retry(_) | Action::GiveUp | Action::DeadLetter
+        )
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn reason_mut(&mut self) -> &mut Reason {
+        &mut self.reason
     }
 
     /// Converts a handler's error that only implements `Display`.
@@ -265,8 +307,8 @@ impl Failure {
         Self { reason, action }
     }
 
-    /// For a failed batch, returns the delay before it is split to isolate the bad record, and the reason.
-    pub(crate) fn into_batch_retry(self) -> (Option<Duration>, Reason) {
+    /// Returns the failure of each record of a batch that is split to isolate its bad record.
+    pub(crate) fn into_batch_retry(self) -> Self {
         let delay = match self.action {
             Action::Retry(delay) | Action::Overloaded(delay) => delay,
             Action::Unavailable => None,
@@ -274,7 +316,7 @@ impl Failure {
             // The failure is permanent, so the other records need not wait for a backoff.
             Action::GiveUp | Action::DeadLetter | Action::Stop => Some(Duration::ZERO),
         };
-        (delay, self.reason)
+        self.with_action(Action::Retry(delay))
     }
 
     pub(crate) fn postponed(self, delay: Duration, splits_batch: bool) -> Self {
@@ -341,17 +383,8 @@ impl From<Reason> for Failure {
 }
 
 impl From<Failure> for Outcome {
-    fn from(Failure { reason, action }: Failure) -> Self {
-        match action {
-            Action::Retry(None) => Outcome::Failed(reason),
-            Action::Retry(Some(delay)) => Outcome::RetryAfter(delay, reason),
-            Action::Overloaded(delay) => Outcome::Overloaded(delay, reason),
-            Action::Unavailable => Outcome::Unavailable(reason),
-            Action::Postpone { delay, .. } => Outcome::Postpone(delay),
-            Action::GiveUp => Outcome::GiveUp(reason),
-            Action::DeadLetter => Outcome::DeadLetter(reason),
-            Action::Stop => Outcome::Stop(reason),
-        }
+    fn from(failure: Failure) -> Self {
+        Outcome::Failed(failure)
     }
 }
 
@@ -364,7 +397,6 @@ impl<T: Into<Outcome>> From<Result<T, Failure>> for Outcome {
 impl From<Failure> for BatchOutcome {
     fn from(failure: Failure) -> Self {
         match failure.action {
-            Action::Retry(None) => BatchOutcome::Failed(failure.reason),
             Action::Stop
             | Action::Overloaded(_)
             | Action::Unavailable
@@ -372,10 +404,9 @@ impl From<Failure> for BatchOutcome {
                 splits_batch: false,
                 ..
             } => BatchOutcome::All(failure.into()),
-            Action::Retry(Some(_))
-            | Action::GiveUp
-            | Action::DeadLetter
-            | Action::Postpone { .. } => BatchOutcome::OneFailed(failure),
+            Action::Retry(_) | Action::GiveUp | Action::DeadLetter | Action::Postpone { .. } => {
+                BatchOutcome::Failed(failure)
+            }
         }
     }
 }
@@ -499,26 +530,11 @@ mod tests {
     }
 
     #[test]
-    fn constructors_map_to_outcomes() {
-        let delay = Duration::from_secs(30);
-        let cases = [
-            (Failure::from("e"), Outcome::Failed("e".into())),
-            (
-                Failure::retry_after(delay, "e"),
-                Outcome::retry_after(delay, "e"),
-            ),
-            (Failure::dead_letter("e"), Outcome::DeadLetter("e".into())),
-            (Failure::give_up("e"), Outcome::GiveUp("e".into())),
-            (Failure::stop("e"), Outcome::Stop("e".into())),
-            // When failures are nested, the outermost action wins.
-            (
-                Failure::dead_letter(Failure::stop("e")),
-                Outcome::DeadLetter("e".into()),
-            ),
-        ];
-        for (failure, outcome) in cases {
-            assert_eq!(Outcome::from(failure), outcome);
-        }
+    fn outermost_action_wins() {
+        assert_eq!(
+            Failure::dead_letter(Failure::stop("e")),
+            Failure::dead_letter("e")
+        );
     }
 
     #[test]
@@ -614,11 +630,8 @@ mod tests {
         let failed = BatchOutcome::from(Failure::from("e"));
         assert_eq!(failed, BatchOutcome::Failed("e".into()));
         let stop = BatchOutcome::from(Failure::stop("e"));
-        assert_eq!(stop, BatchOutcome::All(Outcome::Stop("e".into())));
+        assert_eq!(stop, BatchOutcome::All(Outcome::Failed(Failure::stop("e"))));
         let dead = Failure::dead_letter("e");
-        assert_eq!(
-            BatchOutcome::from(dead.clone()),
-            BatchOutcome::OneFailed(dead)
-        );
+        assert_eq!(BatchOutcome::from(dead.clone()), BatchOutcome::Failed(dead));
     }
 }

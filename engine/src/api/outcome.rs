@@ -69,7 +69,7 @@ impl Reason {
     }
 
     /// Returns a codec's error for "try later": something that it needs is down, such as a schema registry. The record is
-    /// retried as with [`Outcome::Unavailable`], instead of failing permanently.
+    /// retried as with [`Failure::unavailable`], instead of failing permanently.
     #[doc(alias("transient", "retryable"))]
     pub fn unavailable(error: impl fmt::Display) -> Self {
         Self {
@@ -146,38 +146,25 @@ impl fmt::Debug for Reason {
 /// | an [`Output`], a `Vec` of them | [`Outcome::Send`] |
 /// | an `Option<Output>` | the same, or [`Outcome::Done`] for `None`: a filter |
 /// | `Ok(..)` of one of these, or of an `Outcome` | the same as without the `Ok` |
-/// | `Err(error)` of any type with `Display` | [`Outcome::Failed`] with the error's text |
-/// | `Err(error)` that is, or displays, a [`Reason::unavailable`] | [`Outcome::Unavailable`] |
-/// | `Err(error)` whose root cause is [`Undecodable`](crate::decode::Undecodable) | [`Outcome::GiveUp`] |
-/// | `Err(failure)` of a [`Failure`] | the failure's action: a retry, a dead letter, a permanent failure or a stop |
+/// | a [`Failure`], or `Err` of one | [`Outcome::Failed`], with the failure's action |
+/// | `Err(error)` of any type with `Display` | [`Outcome::Failed`], with the error's text. It is retried, unless it wraps a [decode error](crate::decode::Undecodable) or a [boxed failure](Failure::into_boxed) |
 ///
-/// In a handler that returns `Result<(), MyError>` every other error is a failed attempt. An `impl From<MyError> for Outcome`
-/// is **not** used there. Where errors mean different things, return `Result<(), Failure>`, or turn the error into an outcome
-/// in the handler:
+/// Where errors mean different things, choose a [`Failure`] for each:
 ///
 /// ```
 /// use std::time::Duration;
-/// use keyway::{Outcome, Record};
+/// use keyway::{Failure, Outcome, Record};
 ///
-/// # #[derive(Debug)]
 /// enum ChargeError { Busy, AlreadyCharged, Malformed, WrongKey, Other(String) }
-///
-/// impl ChargeError {
-///     fn outcome(self) -> Outcome {
-///         match self {
-///             Self::Busy => Outcome::retry_after(Duration::from_secs(30), "the bank is busy"),
-///             Self::AlreadyCharged => Outcome::Skip,
-///             Self::Malformed => Outcome::DeadLetter("not a valid order".into()),
-///             Self::WrongKey => Outcome::Stop("no record can be charged with this key".into()),
-///             Self::Other(error) => Outcome::Failed(error.into()),
-///         }
-///     }
-/// }
 /// # fn charge(_: &Record) -> Result<(), ChargeError> { Ok(()) }
 ///
 /// let handler = |record: &Record| match charge(record) {
-///     Ok(()) => Outcome::Done,
-///     Err(error) => error.outcome(),
+///     Ok(()) => Ok(Outcome::Done),
+///     Err(ChargeError::AlreadyCharged) => Ok(Outcome::Skip),
+///     Err(ChargeError::Busy) => Err(Failure::retry_after(Duration::from_secs(30), "the bank is busy")),
+///     Err(ChargeError::Malformed) => Err(Failure::dead_letter("not a valid order")),
+///     Err(ChargeError::WrongKey) => Err(Failure::stop("no record can be charged with this key")),
+///     Err(ChargeError::Other(error)) => Err(error.into()),
 /// };
 /// # let _ = keyway::Route::handler(handler);
 /// ```
@@ -200,46 +187,16 @@ pub enum Outcome {
     /// As [`Outcome::Send`], with an update that is applied to the [`RiderState`](crate::RiderState) of the partition when the
     /// record is complete; see [`Outcome::done_with`].
     SendWith(Vec<Output>, Update),
-    /// The attempt failed, without an error message, and is retried. Only the record's lane waits for it.
-    Retry {
-        /// The delay before the next attempt; `None` uses the backoff of the route's [`Retry`](crate::Retry).
-        after: Option<Duration>,
-    },
-    /// The attempt failed, and is retried after the backoff of the route's [`Retry`](crate::Retry). The reason goes to
-    /// the log, the [`Observer`](crate::Observer) and the dead letter.
-    Failed(Reason),
-    /// As [`Outcome::Failed`], with a delay that the handler chooses; see [`Outcome::retry_after`].
-    RetryAfter(Duration, Reason),
-    /// The dependency rejected the call because of its load, as with HTTP 429. The route lowers its concurrency, and
-    /// the record runs again after a short backoff plus this delay.
-    ///
-    /// No attempt is used, and the circuit breaker does not count it. But if one record is rejected again and again
-    /// while nearly all others succeed, each further rejection is a failed attempt.
-    #[doc(alias("throttled", "TooManyRequests", "429"))]
-    Overloaded(Option<Duration>, Reason),
+    /// The attempt failed. The [`Failure`] says what follows: by default a retry, after the backoff of the route's
+    /// [`Retry`](crate::Retry). Its reason goes to the log, the [`Observer`](crate::Observer) and the dead letter.
+    Failed(Failure),
     /// The record is not due yet, and runs again after this delay. Its lane waits. This is no failure: it uses no attempt,
     /// is not logged, and does not count as time lag.
     #[doc(alias("not_before", "snooze"))]
     Postpone(Duration),
-    /// The record can't be tried, because something that it needs is down, such as a schema registry. It runs again after
-    /// a second, for as long as that takes: no attempt is used, so it never becomes a dead letter and is never put on
-    /// hold. Unlike [`Outcome::Postpone`], this is logged and counts as time lag.
-    ///
-    /// Use it only for errors that no record can cause, since such a record would block its key forever.
-    Unavailable(Reason),
-    /// The attempt failed permanently, so it is not retried. The route's [`Retry`](crate::Retry) decides what follows,
-    /// as after a last attempt. By default the record is put on hold: [`Exhausted::Hold`](crate::Exhausted::Hold).
-    #[doc(alias = "PermanentFailure")]
-    GiveUp(Reason),
-    /// The attempt failed, and the record is written to the route's dead-letter topic
-    /// ([`Route::dead_letters`](crate::Route::dead_letters)). It is complete once the broker has acknowledged the dead
-    /// letter, and its lane waits until then. On a route without such a topic the record is put on hold.
-    DeadLetter(Reason),
     /// The record is skipped, and counts as complete. Return this for records that you ignore: unlike a success, it does not
     /// tell a circuit breaker that the dependency works.
     Skip,
-    /// The engine stops. The record stays incomplete, and runs again after the next start.
-    Stop(Reason),
     /// Internal: a stream returns the record to the engine as if it had never started.
     #[doc(hidden)]
     #[non_exhaustive]
@@ -262,12 +219,6 @@ impl Outcome {
         Self::DoneWith(Update::new(update))
     }
 
-    /// Returns the outcome of a failed attempt that is retried after `delay`, such as a `Retry-After` from a busy
-    /// service. The attempt counts like any other, so it may be the record's last.
-    pub fn retry_after(delay: Duration, reason: impl Into<Reason>) -> Self {
-        Self::RetryAfter(delay, reason.into())
-    }
-
     /// Returns true if the handler processed the record successfully.
     pub(crate) fn is_done(&self) -> bool {
         matches!(
@@ -279,14 +230,7 @@ impl Outcome {
     /// Returns true if the outcome uses an attempt, or gives the record up.
     #[inline]
     pub(crate) fn is_failure(&self) -> bool {
-        matches!(
-            self,
-            Self::Retry { .. }
-                | Self::Failed(_)
-                | Self::RetryAfter(..)
-                | Self::GiveUp(_)
-                | Self::DeadLetter(_)
-        )
+        matches!(self, Self::Failed(failure) if failure.uses_attempt())
     }
 }
 
@@ -361,7 +305,8 @@ impl<E: fmt::Display> From<Result<Outcome, E>> for Outcome {
 /// | the handler returns | outcome |
 /// |---|---|
 /// | `()` | all records are done |
-/// | an [`Outcome`] | the same for all records |
+/// | a [`Failure`], also within an `Err` or [`Outcome::Failed`] | the batch failed as a whole |
+/// | any other [`Outcome`] | the same for all records |
 /// | a `Vec<Outcome>`, a `Vec<Result<(), Failure>>` | one for each record, in the order of the records |
 /// | `Ok(..)` of one of these | the same as without the `Ok` |
 /// | `Err(error)` of any type with `Display` | the batch failed as a whole |
@@ -372,11 +317,11 @@ impl<E: fmt::Display> From<Result<Outcome, E>> for Outcome {
 /// Mark a record as done only if its write is durable. One failed statement aborts a whole SQL transaction, so return its
 /// error, and not a `Vec` in which the other records are done.
 ///
-/// An `Err` of a [`Failure`] splits the batch too. A dead letter, for example, is written once the bad record is
-/// isolated.
+/// A [`Failure`]'s action applies once the bad record is isolated, so only that record becomes a dead letter. No record causes
+/// [`Failure::overloaded`], [`Failure::unavailable`] or [`Failure::stop`]: these apply to all at once.
 ///
 /// ```
-/// use keyway::{Outcome, Record, Route};
+/// use keyway::{Failure, Outcome, Record, Route};
 ///
 /// # fn insert(_: &[Record]) -> Result<Vec<bool>, std::io::Error> { Ok(Vec::new()) }
 /// // One SQL statement inserts the batch, and returns whether each row was inserted.
@@ -384,7 +329,7 @@ impl<E: fmt::Display> From<Result<Outcome, E>> for Outcome {
 ///     insert(&records).map(|inserted| {
 ///         let outcomes = inserted.into_iter().map(|inserted| match inserted {
 ///             true => Outcome::Done,
-///             false => Outcome::DeadLetter("the database rejected this row".into()),
+///             false => Failure::dead_letter("the database rejected this row").into(),
 ///         });
 ///         outcomes.collect::<Vec<_>>()
 ///     })
@@ -395,14 +340,12 @@ impl<E: fmt::Display> From<Result<Outcome, E>> for Outcome {
 pub enum BatchOutcome {
     /// One outcome for each record, in the order of the records.
     Each(Vec<Outcome>),
-    /// The same outcome for every record. With [`Outcome::Retry`] the batch is retried without splitting, since the
-    /// handler knows that no single record caused the failure.
+    /// The same outcome for every record, without splitting. `All(Failure::dead_letter(..).into())` makes each record a dead
+    /// letter, so use it only if no single record has caused the failure.
     All(Outcome),
-    /// The batch failed as a whole. It is split and retried until the bad record is isolated.
-    Failed(Reason),
-    /// The batch failed because of one unidentified record. As with [`BatchOutcome::Failed`], splitting isolates that
-    /// record, and the [`Failure`]'s action then applies to it alone.
-    OneFailed(Failure),
+    /// The batch failed because of a record that the handler can't name. It is split and retried until that record is
+    /// isolated, and the [`Failure`]'s action then applies to it alone.
+    Failed(Failure),
 }
 
 impl BatchOutcome {
@@ -411,7 +354,7 @@ impl BatchOutcome {
         match self {
             Self::Each(outcomes) => outcomes.iter().any(Outcome::is_failure),
             Self::All(outcome) => outcome.is_failure(),
-            Self::Failed(_) | Self::OneFailed(_) => true,
+            Self::Failed(_) => true,
         }
     }
 }
@@ -425,7 +368,7 @@ impl From<()> for BatchOutcome {
 impl From<Outcome> for BatchOutcome {
     fn from(outcome: Outcome) -> Self {
         match outcome {
-            Outcome::Failed(reason) => BatchOutcome::Failed(reason),
+            Outcome::Failed(failure) => failure.into(),
             outcome => BatchOutcome::All(outcome),
         }
     }
@@ -459,7 +402,6 @@ impl<E: fmt::Display> From<Result<Outcome, E>> for BatchOutcome {
     fn from(result: Result<Outcome, E>) -> Self {
         match result {
             Ok(outcome) => outcome.into(),
-            // Don't convert through `Outcome`, which would fail the whole batch permanently for one undecodable record.
             Err(error) => Failure::of_display(error).into(),
         }
     }
@@ -498,18 +440,6 @@ mod tests {
         assert_eq!(
             BatchOutcome::from(Err::<Vec<Outcome>, _>("no route")),
             BatchOutcome::Failed("no route".into())
-        );
-    }
-
-    #[test]
-    fn batch_retry_does_not_split() {
-        let wait = Outcome::Retry {
-            after: Some(Duration::from_secs(3)),
-        };
-        assert_eq!(BatchOutcome::from(wait.clone()), BatchOutcome::All(wait));
-        assert_eq!(
-            BatchOutcome::from(Outcome::Failed("bad".into())),
-            BatchOutcome::Failed("bad".into())
         );
     }
 }

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use keyway_core::{PartitionSlot, Timestamp};
 
-use super::failure::Failure;
+use super::failure::{Failure, FailureAction};
 use super::outcome::{BatchOutcome, Outcome};
 use super::record::Record;
 use crate::base::clock::Clock;
@@ -112,12 +112,16 @@ impl Evidence {
     fn of(outcome: &Outcome) -> Self {
         match outcome {
             _ if outcome.is_done() => Self::Success,
-            Outcome::Retry { .. }
-            | Outcome::Failed(_)
-            | Outcome::RetryAfter(..)
-            | Outcome::Unavailable(_) => Self::Failure,
+            Outcome::Failed(failure) if Self::may_be_broken(failure) => Self::Failure,
             _ => Self::Nothing,
         }
+    }
+
+    fn may_be_broken(failure: &Failure) -> bool {
+        matches!(
+            failure.action(),
+            FailureAction::Retry(_) | FailureAction::Unavailable
+        )
     }
 
     fn of_batch(outcome: &BatchOutcome) -> Self {
@@ -126,12 +130,8 @@ impl Evidence {
                 outcomes.iter().map(Self::of).max().unwrap_or(Self::Nothing)
             }
             BatchOutcome::All(outcome) => Self::of(outcome),
-            BatchOutcome::OneFailed(failure)
-                if Self::of(&failure.clone().into()) == Self::Nothing =>
-            {
-                Self::Nothing
-            }
-            BatchOutcome::Failed(_) | BatchOutcome::OneFailed(_) => Self::BatchFailure,
+            BatchOutcome::Failed(failure) if Self::may_be_broken(failure) => Self::BatchFailure,
+            BatchOutcome::Failed(_) => Self::Nothing,
         }
     }
 }

@@ -22,6 +22,7 @@ use futures_core::Stream;
 use tokio::sync::{Notify, oneshot};
 
 pub(crate) use self::ticket::{AbandonedLane, LaneChannel, StreamAck, Ticket, TicketId};
+use crate::api::failure::Failure;
 use crate::api::outcome::Outcome;
 use crate::api::record::Record;
 use crate::base::runtime;
@@ -201,7 +202,7 @@ impl Drop for Ack {
                 if let Reply::Member(ticket) = reply {
                     ticket.interrupt();
                 }
-                self.send(Outcome::Unavailable(ACK_INTERRUPTED.into()));
+                self.send(Outcome::Failed(Failure::unavailable(ACK_INTERRUPTED)));
             }
             Some(Reply::Member(_)) => self.send(Outcome::Failed(ACK_DROPPED.into())),
             Some(Reply::Handler(_)) | None => {}

@@ -10,7 +10,7 @@ use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 /// The backoff between attempts at a record, and what follows the last one ([`Exhausted`]).
 ///
 /// A record that waits for its next attempt takes up no worker, and only its lane waits for it. An attempt whose handler
-/// chose the delay ([`Outcome::Retry`](crate::Outcome::Retry)) counts like any other. Attempts are counted in memory: from 1
+/// chose the delay ([`Failure::retry_after`](crate::Failure::retry_after)) counts like any other. Attempts are counted in memory: from 1
 /// again after a restart, or when the partition has moved to another member.
 ///
 /// ```
@@ -104,7 +104,7 @@ impl Retry {
     }
 
     /// Sets what follows a permanent failure, without limiting the attempts of other records. Permanent failures are
-    /// [`Outcome::GiveUp`](crate::Outcome::GiveUp) and records that can't be decoded ([`decode`](crate::decode)).
+    /// [`Failure::give_up`](crate::Failure::give_up) and records that can't be decoded ([`decode`](crate::decode)).
     /// Default: [`Exhausted::Hold`].
     pub const fn then(mut self, exhausted: Exhausted) -> Self {
         self.policy.exhausted = exhausted;

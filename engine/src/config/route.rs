@@ -172,8 +172,8 @@ impl Route {
     /// Creates a route for a blocking function. It runs on a pool of threads, which are started on demand.
     ///
     /// The function returns anything that converts into an [`Outcome`]: see the table there. An `Err` is a failed
-    /// attempt, which is retried. Only an `Err` of a [`Failure`](crate::Failure) can mean something else: a dead
-    /// letter, a permanent failure, or stopping the engine.
+    /// attempt, which is retried. A [`Failure`](crate::Failure) can ask for something else: a dead letter, a permanent
+    /// failure, or stopping the engine.
     pub fn handler<O: HandlerResult>(
         handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
@@ -397,7 +397,7 @@ impl Route {
 
     /// Sets the dead-letter topic. A record is written there after its last attempt, if the [`Retry`] policy says so
     /// ([`Exhausted::DeadLetter`](crate::Exhausted::DeadLetter)), or at once, if its handler does
-    /// ([`Outcome::DeadLetter`]). Default: none.
+    /// ([`Failure::dead_letter`](crate::Failure::dead_letter)). Default: none.
     ///
     /// While a dead letter is written, its lane waits and no worker is occupied. If the write fails, because the topic
     /// is missing or rejects it or no broker responds, it is retried indefinitely with backoff from 0.5 s to 30 s.

@@ -8,6 +8,7 @@ use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
 pub use crate::api::errors::group::partition_list;
 use crate::api::errors::stop::StopReason;
+use crate::api::failure::Failure;
 use crate::api::outcome::Reason;
 pub use crate::base::setting_names::show_settings_as_options;
 use crate::cluster::kafka::restore::dry_run;
@@ -77,8 +78,8 @@ pub fn filtered(status: &Status) -> u64 {
 }
 
 /// Adds a hint to an error, and keeps its kind.
-pub fn append_hint(reason: &mut Reason, hint: &str) {
-    reason.append(format_args!(" ({hint})"));
+pub fn append_hint(failure: &mut Failure, hint: &str) {
+    failure.reason_mut().append(format_args!(" ({hint})"));
 }
 
 /// Sets how long the start may wait for its sample of the topics, for tests that must not depend on the machine's speed.

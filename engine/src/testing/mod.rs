@@ -16,7 +16,7 @@
 //!     let order = std::str::from_utf8(record.value().unwrap_or_default())?;
 //!     Ok(match order {
 //!         "test order" => Outcome::Skip,
-//!         "declined" if record.attempt() < 3 => Outcome::Retry { after: None },
+//!         "declined" if record.attempt() < 3 => Outcome::Failed("declined".into()),
 //!         _ => Outcome::Done,
 //!     })
 //! }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Duration;
 
 use keyway_core::internal::TaskResult;
 use keyway_core::{Task, TaskRef, Verdict};
@@ -11,6 +10,7 @@ use keyway_core::{Task, TaskRef, Verdict};
 use super::attempt::{RetainedRecord, notify_started};
 use super::attempt_result::{AttemptResult, rerunnable_verdict};
 use crate::api::context::Shared;
+use crate::api::failure::Failure;
 use crate::api::handler::BatchFn;
 use crate::api::observer::Observer;
 use crate::api::outcome::Reason;
@@ -54,12 +54,13 @@ pub(super) fn batch_results(
 ) -> BatchResult {
     let count = retained.len();
     let mut failed = false;
-    let mut fail_batch = |error: Reason, after: Option<Duration>| -> Vec<AttemptResult> {
+    let mut fail_batch = |failure: Failure| -> Vec<AttemptResult> {
+        // Also for one record, so that it is retried in a batch of its own.
         failed = true;
-        let outcome = match after {
-            Some(delay) => Outcome::retry_after(delay, error),
-            None => Outcome::Failed(error),
-        };
+        let outcome = Outcome::Failed(match count {
+            1 => failure,
+            _ => failure.into_batch_retry(),
+        });
         (0..count).map(|_| outcome.clone().into()).collect()
     };
     let mut results: Vec<AttemptResult> = match outcome {
@@ -70,22 +71,13 @@ pub(super) fn batch_results(
             let outcomes = outcomes.len();
             let error =
                 format!("the handler returned {outcomes} outcomes for a batch of {count} records");
-            fail_batch(error.into(), None)
+            fail_batch(error.into())
         }
         Ok(BatchOutcome::All(outcome)) => (0..count)
             .map(|_| AttemptResult::from(outcome.clone()))
             .collect(),
-        Ok(BatchOutcome::Failed(reason)) => fail_batch(reason, None),
-        Ok(BatchOutcome::OneFailed(failure)) if count == 1 => {
-            // Report this as a failure of the whole batch, so that the record is retried in a batch of its own.
-            failed = true;
-            vec![Outcome::from(failure).into()]
-        }
-        Ok(BatchOutcome::OneFailed(failure)) => {
-            let (delay, reason) = failure.into_batch_retry();
-            fail_batch(reason, delay)
-        }
-        Err(error) => fail_batch(error, None),
+        Ok(BatchOutcome::Failed(failure)) => fail_batch(failure),
+        Err(error) => fail_batch(error.into()),
     };
     if let Some(writer) = shared.lineage_writer() {
         // Each output may depend on any record of the batch.
@@ -161,6 +153,8 @@ pub(super) fn run_batch(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::workers::testing::{Fixture, describe_result};
 
@@ -209,16 +203,14 @@ mod tests {
             results_for_outcome(&fixture, Ok(().into())),
             (to_strings(["1 done", "2 done", "3 done"]), false)
         );
-        let wait = Outcome::Retry {
-            after: Some(Duration::from_secs(2)),
-        };
+        let wait = BatchOutcome::All(Failure::retry_after(Duration::from_secs(2), "busy").into());
         let waits = [
             "1 failed, after 2s",
             "2 failed, after 2s",
             "3 failed, after 2s",
         ];
         assert_eq!(
-            results_for_outcome(&fixture, Ok(wait.into())),
+            results_for_outcome(&fixture, Ok(wait)),
             (to_strings(waits), false)
         );
     }

@@ -45,6 +45,7 @@ use self::inline::InlineThreads;
 pub(crate) use self::report::{ReportSender, Reports, Results, reports};
 pub(crate) use self::timings::Timings;
 pub(crate) use self::wake::Wake;
+use crate::api::failure::Failure;
 use crate::api::outcome::Outcome;
 
 use self::pool::{Executor, Pool};
@@ -133,7 +134,7 @@ impl RouteContext {
         let mut lanes = HashSet::new();
         for task in into_tasks(work) {
             if lanes.insert(task.at.lane) {
-                let result = AttemptResult::from(Outcome::Unavailable(error.into()));
+                let result = AttemptResult::from(Outcome::Failed(Failure::unavailable(error)));
                 buffer.push(result.into_result(task.at, task.payload, &self.shared));
             } else {
                 buffer.push_returned(task);

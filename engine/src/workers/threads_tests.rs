@@ -5,6 +5,7 @@ use keyway_core::internal::WorkerReport;
 
 use super::*;
 use crate::api::context::Fence;
+use crate::api::failure::Failure;
 use crate::api::handler::Handler;
 use crate::api::observer::Observer;
 use crate::api::outcome::Outcome;
@@ -144,11 +145,9 @@ fn each_outcome_maps_to_a_result() {
     let fixture = Fixture::new();
     let mut pool = fixture.pool(Handler::threads(|record: &Record| match record.offset() {
         1 => Outcome::Skip,
-        2 => Outcome::Retry {
-            after: Some(Duration::from_secs(5)),
-        },
-        3 => Outcome::Retry { after: None },
-        4 => Outcome::Stop("enough".into()),
+        2 => Outcome::Failed(Failure::retry_after(Duration::from_secs(5), "again")),
+        3 => Outcome::Failed("again".into()),
+        4 => Outcome::Failed(Failure::stop("enough")),
         _ => Outcome::Done,
     }));
     pool.dispatch(

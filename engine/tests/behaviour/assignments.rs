@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering as Atomic};
 use std::time::Duration;
 
-use keyway::{CommitMode, Ordering, Outcome, Record, StartAt};
+use keyway::{CommitMode, Failure, Ordering, Outcome, Record, StartAt};
 
 use super::cluster::TestRecord;
 use super::world::{
@@ -20,7 +20,7 @@ fn periodic_commit_includes_hole_map() {
     let healthy = Arc::clone(&is_healthy);
     let mut engine = with_handler(move |record: &Record| {
         if record.offset() == 1 && !healthy.load(Atomic::Relaxed) {
-            Outcome::retry_after(SECOND, "not yet")
+            Outcome::Failed(Failure::retry_after(SECOND, "not yet"))
         } else {
             Outcome::Done
         }

@@ -64,24 +64,29 @@ fn returned_failure_finds_the_bad_record() {
 #[test]
 fn outcome_for_all_is_not_split() {
     let cases = [
-        (Outcome::Retry { after: None }, Fate::Retried(2, 2, 4)),
+        (Outcome::Failed("again".into()), Fate::Retried(2, 2, 4)),
         (
-            Outcome::Retry { after: Some(DELAY) },
+            Outcome::Failed(Failure::retry_after(DELAY, "e")),
             Fate::Retried(5, 2, 4),
         ),
-        (Outcome::retry_after(DELAY, "e"), Fate::Retried(5, 2, 4)),
-        (Outcome::GiveUp("e".into()), Fate::DeadLetters(4)),
-        (Outcome::DeadLetter("e".into()), Fate::DeadLetters(4)),
+        (Outcome::Failed(Failure::give_up("e")), Fate::DeadLetters(4)),
         (
-            Outcome::Overloaded(Some(DELAY), "e".into()),
+            Outcome::Failed(Failure::dead_letter("e")),
+            Fate::DeadLetters(4),
+        ),
+        (
+            Outcome::Failed(Failure::overloaded_for(DELAY, "e")),
             Fate::Retried(5, 1, 0),
         ),
-        (Outcome::Unavailable("e".into()), Fate::Retried(1, 1, 0)),
-        (Outcome::Stop("e".into()), Fate::Stopped),
+        (
+            Outcome::Failed(Failure::unavailable("e")),
+            Fate::Retried(1, 1, 0),
+        ),
+        (Outcome::Failed(Failure::stop("e")), Fate::Stopped),
         (Outcome::Postpone(DELAY), Fate::Retried(5, 1, 0)),
     ];
     let (outcomes, expected): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
-    let fates = outcomes.into_iter().map(|it| fate_of(it.into()));
+    let fates = outcomes.into_iter().map(BatchOutcome::All).map(fate_of);
     assert_eq!(Vec::from_iter(fates), expected);
 }
 
@@ -89,4 +94,6 @@ fn outcome_for_all_is_not_split() {
 fn failed_outcome_is_split() {
     let failed = Outcome::Failed("e".into());
     assert_eq!(fate_of(failed.into()), Fate::Retried(2, 2, 1));
+    let dead_letter = Outcome::Failed(Failure::dead_letter("e"));
+    assert_eq!(fate_of(dead_letter.into()), Fate::Retried(0, 2, 1));
 }

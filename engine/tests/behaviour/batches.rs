@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keyway::testing::{AttemptOutcome, TestEngine};
-use keyway::{BatchOutcome, Builder, CommitMode, Ordering, Outcome, Record};
+use keyway::{BatchOutcome, Builder, CommitMode, Failure, Ordering, Outcome, Record};
 
 use super::world::{SECOND, base_builder, committed_offset, engine};
 
@@ -153,9 +153,7 @@ fn retry_reruns_later_records_of_its_lane() {
             (2, Outcome::Postpone(SECOND), vec![2, 4]),
             (
                 3,
-                Outcome::Retry {
-                    after: Some(SECOND),
-                },
+                Outcome::Failed(Failure::retry_after(SECOND, "again")),
                 vec![3, 5],
             ),
             (4, Outcome::Failed("busy".into()), vec![4]),

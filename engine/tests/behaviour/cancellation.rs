@@ -1,6 +1,6 @@
 //! What a call costs its records if it ends because of a stop or a revoke. `lease.rs` covers an expired lease.
 
-use keyway::{Builder, DeadLetters, Exhausted, Outcome, Record, Retry};
+use keyway::{Builder, DeadLetters, Exhausted, Failure, Outcome, Record, Retry};
 
 use super::cluster::TestEngine;
 use super::world::{SECOND, base_builder, committed_offset, engine};
@@ -38,7 +38,7 @@ fn failed() -> Outcome {
 }
 
 fn retry() -> Outcome {
-    Outcome::retry_after(SECOND, "cancelled")
+    Outcome::Failed(Failure::retry_after(SECOND, "cancelled"))
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn timeouts_panics_and_give_ups_count() {
     for cancel in CANCELLATIONS {
         let builders = [
             ending_with(|| panic!("a bug")),
-            ending_with(|| Outcome::GiveUp("malformed".into())),
+            ending_with(|| Outcome::Failed(Failure::give_up("malformed"))),
             with_attempts(1)
                 .async_handler(|_| std::future::pending::<()>())
                 .timeout(5 * SECOND),

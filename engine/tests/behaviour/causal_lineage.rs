@@ -1,7 +1,7 @@
 //! Lineages through the whole engine: which outputs get one, and what a member that follows them waits for.
 
 use keyway::{
-    Builder, Causal, CommitMode, DeadLetters, Keyway, Outcome, Output, Record, TroubleKind,
+    Builder, Causal, CommitMode, DeadLetters, Failure, Keyway, Outcome, Output, Record, TroubleKind,
 };
 use keyway_causal::{Channel, HEADER, LINEAGE_HEADER, Lineage, Position, find_causes};
 
@@ -231,7 +231,7 @@ fn dead_letter_descends_from_its_record() {
             .commit_mode(mode)
             .dead_letters(DeadLetters::headers("dead"));
         let mut engine = engine(builder.handler(|record: &Record| match record.topic() {
-            "answers" => Outcome::DeadLetter("no".into()),
+            "answers" => Outcome::Failed(Failure::dead_letter("no")),
             _ => Outcome::Done,
         }));
         feed_questions(&mut engine, 3, |_| false);

@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use keyway::testing::AttemptOutcome;
-use keyway::{BuildError, Builder, Circuit, DeadLetters, Exhausted, Outcome, Record, Retry, Route};
+use keyway::{
+    BuildError, Builder, Circuit, DeadLetters, Exhausted, Failure, Outcome, Record, Retry, Route,
+};
 
 use super::cluster::{TestEngine, topic};
 use super::world::{SECOND, engine};
@@ -257,7 +259,7 @@ fn dead_letter_limit_caps_mass_rejection() {
     let wrong = Arc::clone(&is_wrong);
     let route = Route::handler(move |_: &Record| {
         if wrong.load(Ordering::Relaxed) {
-            Outcome::GiveUp("404".into())
+            Outcome::Failed(Failure::give_up("404"))
         } else {
             Outcome::Done
         }

@@ -223,7 +223,7 @@ fn debug_output_shows_bytes_as_text() {
     let builder = base_builder().dead_letters(DeadLetters::headers("dead"));
     let mut engine = engine(builder.handler(|record| match record.offset() {
         0 => echo(record).into(),
-        _ => Outcome::DeadLetter("no".into()),
+        _ => Outcome::Failed(Failure::dead_letter("no")),
     }));
     engine.feed_all("t", 0, [("zoë", b"a\xff"); 2]).run();
     let output = Output::to("t").key("zoë");

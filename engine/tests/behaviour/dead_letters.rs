@@ -5,7 +5,8 @@ use std::num::ParseIntError;
 use keyway::decode::{self, Decode, OrNull, Utf8};
 use keyway::testing::AttemptOutcome;
 use keyway::{
-    BatchOutcome, BuildError, Builder, DeadLetters, Exhausted, Outcome, Reason, Record, Retry,
+    BatchOutcome, BuildError, Builder, DeadLetters, Exhausted, Failure, Outcome, Reason, Record,
+    Retry,
 };
 
 use super::cluster::{TestEngine, TestLetter, TestRecord, topic};
@@ -235,8 +236,8 @@ fn stop_does_not_wait_for_rejected_dead_letter() {
 #[test]
 fn handler_can_dead_letter_or_give_up() {
     let choose = |record: &Record| match record.value() {
-        Some(b"letter") => Outcome::DeadLetter("wrong country".into()),
-        Some(b"give up") => Outcome::GiveUp("wrong shape".into()),
+        Some(b"letter") => Outcome::Failed(Failure::dead_letter("wrong country")),
+        Some(b"give up") => Outcome::Failed(Failure::give_up("wrong shape")),
         _ => Outcome::Done,
     };
     let mut engine = with_dead_letters(base_builder().handler(choose), 100);
@@ -295,7 +296,7 @@ fn panic_and_timeout_appear_in_dead_letter() {
 fn batch_records_get_separate_dead_letters() {
     let batches = base_builder().batch_handler(|records: Vec<Record>| {
         let classify = |record: &Record| match record.value() {
-            Some(b"bad") => Outcome::DeadLetter("it is bad".into()),
+            Some(b"bad") => Outcome::Failed(Failure::dead_letter("it is bad")),
             _ => Outcome::Done,
         };
         BatchOutcome::Each(records.iter().map(classify).collect())

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keyway::{Answer, Circuit, KeySelector, Outcome, Record, Tenants};
+use keyway::{Answer, Circuit, Failure, KeySelector, Outcome, Record, Tenants};
 use serde_json::{Value, json};
 
 use super::status_helpers::{MINUTE, assert_json_contains, feed, json_of, scripted_builder};
@@ -145,9 +145,9 @@ fn handler_errors_are_hidden_by_default() {
     const CARD: &str = "4000-1111";
     let outcomes: [fn() -> Outcome; 4] = [
         || Outcome::Failed(CARD.into()),
-        || Outcome::GiveUp(CARD.into()),
-        || Outcome::Unavailable(CARD.into()),
-        || Outcome::Overloaded(None, CARD.into()),
+        || Outcome::Failed(Failure::give_up(CARD)),
+        || Outcome::Failed(Failure::unavailable(CARD)),
+        || Outcome::Failed(Failure::overloaded(CARD)),
     ];
     for outcome in outcomes {
         for has_tenants in [false, true] {

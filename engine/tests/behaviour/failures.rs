@@ -51,9 +51,7 @@ fn handler_can_choose_retry_delay() {
     let (finished, end) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let mut engine = with_handler(|record: &Record| match record.attempt() {
-            1 => Outcome::Retry {
-                after: Some(Duration::from_secs(3600)),
-            },
+            1 => Outcome::Failed(Failure::retry_after(Duration::from_secs(3600), "again")),
             _ => Outcome::Done,
         });
         engine.feed("t", 0, "k", "v");
@@ -76,22 +74,12 @@ fn huge_retry_delay_is_clamped() {
         _ => Ok(()),
     };
     let outcome = |record: &Record| match record.attempt() {
-        1 => Outcome::retry_after(Duration::MAX, "see you"),
-        _ => Outcome::Done,
-    };
-    let bare = |record: &Record| match record.attempt() {
-        1 => Outcome::Retry {
-            after: Some(Duration::MAX),
-        },
+        1 => Outcome::Failed(Failure::retry_after(Duration::MAX, "see you")),
         _ => Outcome::Done,
     };
     for (name, builder) in [
         ("a failure", base_builder().either_handler(max_delay)),
         ("an outcome", base_builder().either_handler(outcome)),
-        (
-            "an outcome without a reason",
-            base_builder().either_handler(bare),
-        ),
         (
             "a batch failure",
             base_builder()
@@ -214,9 +202,7 @@ fn batch_waits_for_batch_wait() {
 #[test]
 #[should_panic(expected = "there is always more to run")]
 fn endless_immediate_retry_panics() {
-    let again = Outcome::Retry {
-        after: Some(Duration::ZERO),
-    };
+    let again = Outcome::Failed(Failure::retry_after(Duration::ZERO, "again"));
     with_handler(move |_: &Record| again.clone())
         .feed("t", 0, "k", "v")
         .run();

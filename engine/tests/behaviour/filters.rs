@@ -7,7 +7,8 @@ use keyway::causality::HEADER;
 use keyway::for_command::{filtered, key_selector, with_filter};
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{
-    Builder, Circuit, CircuitStatus, CommitMode, DeadLetters, Exhausted, Outcome, Record, Retry,
+    Builder, Circuit, CircuitStatus, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Record,
+    Retry,
 };
 
 use super::causal::{self, encode_causes, output_cause_offset, started_records};
@@ -127,7 +128,7 @@ fn probe_finds_healthy_record_among_filtered() {
 fn filtered_records_do_not_hide_dead_letters() {
     for configure in MODES {
         let builder = base_builder()
-            .handler(|_: &Record| Outcome::DeadLetter("bad".into()))
+            .handler(|_: &Record| Outcome::Failed(Failure::dead_letter("bad")))
             .dead_letters(DeadLetters::headers("dead"));
         let mut engine = skipping_tombstones(configure(builder));
         feed(&mut engine, 150, 150, "a");

@@ -25,7 +25,7 @@ fn append(seen: &mut String, record: &Record) -> Result<Outcome, Failure> {
         ("fail", 1) => return Err("once".into()),
         ("panic", 1) => panic!("once"),
         ("skip", _) => Outcome::Skip,
-        ("dead", _) => Outcome::DeadLetter("no".into()),
+        ("dead", _) => Outcome::Failed(Failure::dead_letter("no")),
         ("quiet", _) => Outcome::Done,
         (kind, _) => Output::to("out").value(&**seen).header("kind", kind).into(),
     })

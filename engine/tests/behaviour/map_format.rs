@@ -1,7 +1,7 @@
 //! The encoding of the hole map in offset metadata.
 
 use keyway::testing::{Commit, TestEngine};
-use keyway::{Builder, CommitMode, MapFormat, Ordering, Outcome, Record};
+use keyway::{Builder, CommitMode, Failure, MapFormat, Ordering, Outcome, Record};
 use keyway_offsets::{Bound, DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::{TextFormat, bound_of, read};
 
@@ -22,7 +22,7 @@ fn builder(mode: CommitMode) -> Builder {
 fn commit_after_run(builder: Builder, records: usize, is_stuck: fn(i64) -> bool) -> Commit {
     let builder = builder.handler(move |record: &Record| {
         if is_stuck(record.offset()) {
-            Outcome::retry_after(3_600 * SECOND, "stuck")
+            Outcome::Failed(Failure::retry_after(3_600 * SECOND, "stuck"))
         } else {
             Outcome::Done
         }

@@ -1,6 +1,6 @@
 //! The values in an engine's built-in Prometheus output.
 
-use keyway::{Circuit, CommitMode, DeadLetters, Exhausted, Outcome, Record, Retry};
+use keyway::{Circuit, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Record, Retry};
 
 use super::cluster::TestEngine;
 use super::status_helpers::{MINUTE, feed, scripted_builder};
@@ -111,7 +111,7 @@ fn each_record_has_one_finish_label() {
     let handler = |record: &Record| match record.offset() {
         0 => Outcome::Skip,
         1 => Outcome::Failed("panicked: says the handler".into()),
-        2 => Outcome::DeadLetter("no".into()),
+        2 => Outcome::Failed(Failure::dead_letter("no")),
         3..6 => echo(record).into(),
         _ => Outcome::Done,
     };

@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use keyway::testing::TestEngine;
 use keyway::{
-    Ack, Builder, Circuit, CommitMode, DeadLetters, Exhausted, Outcome, Output, Rate, Record,
-    RecordStream, Retry, Route, StopReason,
+    Ack, Builder, Circuit, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Output, Rate,
+    Record, RecordStream, Retry, Route, StopReason,
 };
 
 use super::status_helpers::{assert_conflict, json_of};
@@ -99,8 +99,8 @@ fn key_continues_and_commit_waits() {
 fn nack_repeats_the_later_records_of_its_key() {
     for (nack, attempt) in [
         (failed(), 2),
-        (Outcome::retry_after(SECOND, "later"), 2),
-        (Outcome::Unavailable("down".into()), 1),
+        (Outcome::Failed(Failure::retry_after(SECOND, "later")), 2),
+        (Outcome::Failed(Failure::unavailable("down")), 1),
         (Outcome::Postpone(SECOND), 1),
     ] {
         let mut pipeline = Pipeline::start(base_builder(), "aabaa");
@@ -124,8 +124,8 @@ fn nack_repeats_the_later_records_of_its_key() {
 fn bad_record_becomes_a_dead_letter() {
     for (nack, deliveries) in [
         (failed(), 3),
-        (Outcome::retry_after(SECOND, "later"), 3),
-        (Outcome::GiveUp("bad".into()), 1),
+        (Outcome::Failed(Failure::retry_after(SECOND, "later")), 3),
+        (Outcome::Failed(Failure::give_up("bad")), 1),
     ] {
         let retry = Retry::every(SECOND).attempts(3, Exhausted::DeadLetter);
         let mut pipeline = Pipeline::start(
@@ -157,7 +157,7 @@ fn bad_record_becomes_a_dead_letter() {
 #[test]
 fn outage_uses_no_attempt() {
     let mut pipeline = Pipeline::start(one_attempt_builder(), "aaa");
-    pipeline.flush_with(600, |_| Outcome::Unavailable("down".into()));
+    pipeline.flush_with(600, |_| Outcome::Failed(Failure::unavailable("down")));
     assert_eq!(pipeline.finish(), [(0, 1), (1, 1), (2, 1)]);
 }
 
@@ -165,7 +165,7 @@ fn outage_uses_no_attempt() {
 fn overloaded_row_waits_only_for_its_delay() {
     let mut pipeline = Pipeline::start(one_attempt_builder(), "a");
     let (_, ack) = pipeline.next().expect("a row");
-    ack.finish(Outcome::Overloaded(Some(SECOND / 10), "429".into()));
+    ack.finish(Outcome::Failed(Failure::overloaded_for(SECOND / 10, "429")));
     pipeline.engine.advance(SECOND / 2);
     assert_eq!(pipeline.gather().len(), 1);
 }
@@ -179,7 +179,7 @@ fn overloads_shrink_flushes_to_a_quota() {
         let rows = pipeline.gather();
         let outcome = match rows.len() {
             ..=20 => Outcome::Done,
-            _ => Outcome::Overloaded(None, "429".into()),
+            _ => Outcome::Failed(Failure::overloaded("429")),
         };
         for (_, ack) in rows {
             ack.finish(outcome.clone());
@@ -295,7 +295,7 @@ fn keys_end_on_their_newest_records() {
             for (record, ack) in pipeline.gather() {
                 let outcome = match random.u8(..40) {
                     0 => failed(),
-                    1 => Outcome::Unavailable("down".into()),
+                    1 => Outcome::Failed(Failure::unavailable("down")),
                     _ => {
                         rows.insert(record.key().expect("a key")[0], record.offset());
                         written.insert(record.offset());

@@ -366,7 +366,7 @@ fn outage_after_overload_opens_the_breaker() {
         if down.load(Relaxed) {
             Outcome::Failed("down".into())
         } else {
-            Outcome::Overloaded(None, "busy".into())
+            Outcome::Failed(Failure::overloaded("busy"))
         }
     };
     let mut engine = engine(base_builder().handler(handler).circuit(Circuit::default()));

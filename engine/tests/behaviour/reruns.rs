@@ -1,14 +1,16 @@
 //! A key ends on its newest record, in every mode.
 
 use keyway::testing::{TestCluster, TestEngine, TestRecord};
-use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Outcome, Output, Record, Retry};
+use keyway::{
+    Builder, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Output, Record, Retry,
+};
 
 use super::world::{EitherHandler, SECOND, base_builder, engine};
 
 fn handle(record: &Record) -> Outcome {
     match record.value() {
         Some(b"create") => Output::to("out").key_of(record).into(),
-        Some(b"invalid") => Outcome::DeadLetter("invalid".into()),
+        Some(b"invalid") => Outcome::Failed(Failure::dead_letter("invalid")),
         _ => Outcome::Done,
     }
 }

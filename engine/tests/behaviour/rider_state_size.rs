@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use keyway::{
-    Builder, Causal, CommitMode, MapFormat, Outcome, Record, Rider, RiderState, StopReason,
-    TroubleKind,
+    Builder, Causal, CommitMode, Failure, MapFormat, Outcome, Record, Rider, RiderState,
+    StopReason, TroubleKind,
 };
 use keyway_causal::sections_of;
 
@@ -62,8 +62,8 @@ impl Service {
         let handler = move |record: &Record| {
             let mut random = fastrand::Rng::with_seed(record.offset() as u64);
             if random.u8(..10) < 3 && record.offset() >= recovered_below.load(Ordering::Relaxed) {
-                let after = Some(20 * SECOND);
-                return Outcome::Retry { after };
+                let after = 20 * SECOND;
+                return Outcome::Failed(Failure::retry_after(after, "again"));
             }
             Outcome::done_with(())
         };

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keyway::{
-    Assigned, BuildError, Builder, CommitMode, Outcome, Record, Rider, RiderContext, RiderReason,
-    RiderState,
+    Assigned, BuildError, Builder, CommitMode, Failure, Outcome, Record, Rider, RiderContext,
+    RiderReason, RiderState,
 };
 
 use super::cluster::TestEngine;
@@ -275,9 +275,7 @@ fn state_counts_each_record_once() {
         .rider_state(restored)
         .handler(move |record: &Record| {
             if record.offset() == 0 && !recovered.load(std::sync::atomic::Ordering::Relaxed) {
-                Outcome::Retry {
-                    after: Some(3_600 * SECOND),
-                }
+                Outcome::Failed(Failure::retry_after(3_600 * SECOND, "again"))
             } else {
                 Outcome::done_with(1_u64 << record.offset())
             }
@@ -411,9 +409,7 @@ fn conflicting_rider_settings_are_rejected() {
 fn metadata_is_unchanged_without_rider() {
     let builder = base_builder().map_format(keyway::MapFormat::Java);
     let mut engine = engine(builder.handler(|record: &Record| match record.offset() {
-        0 | 3 | 4 => Outcome::Retry {
-            after: Some(3_600 * SECOND),
-        },
+        0 | 3 | 4 => Outcome::Failed(Failure::retry_after(3_600 * SECOND, "again")),
         _ => Outcome::Done,
     }));
     for key in 0..10 {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering as Atomic};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use keyway::{Observer, Outcome, Record, StopReason, TopicPartition};
+use keyway::{Failure, Observer, Outcome, Record, StopReason, TopicPartition};
 
 use super::world::{
     EitherHandler, Gate, SECOND, attempted_offsets, base_builder, committed_offset, engine,
@@ -16,7 +16,7 @@ fn crash_repeats_only_uncommitted_records() {
     let builder = base_builder().commit_interval(10 * SECOND);
     let mut engine = engine(
         builder.either_handler(|record: &Record| match record.key() {
-            Some(b"stuck") => Outcome::retry_after(3_600 * SECOND, "stuck"),
+            Some(b"stuck") => Outcome::Failed(Failure::retry_after(3_600 * SECOND, "stuck")),
             _ => Outcome::Done,
         }),
     );
@@ -66,7 +66,7 @@ fn restart_repeats_only_incomplete_records() {
     let builder = base_builder().commit_interval(60 * SECOND);
     let mut engine = engine(
         builder.either_handler(|record: &Record| match record.offset() {
-            1 => Outcome::retry_after(600 * SECOND, "later"),
+            1 => Outcome::Failed(Failure::retry_after(600 * SECOND, "later")),
             _ => Outcome::Done,
         }),
     );
@@ -99,12 +99,10 @@ fn drain_finishes_buffer_but_not_late_retry() {
     let mut engine =
         engine(base_builder().concurrency(1).either_handler(
             |record: &Record| match record.offset() {
-                0 => Outcome::Retry {
-                    after: Some(Duration::from_secs(600)),
-                },
-                3 if record.attempt() == 1 => Outcome::Retry {
-                    after: Some(SECOND),
-                },
+                0 => Outcome::Failed(Failure::retry_after(Duration::from_secs(600), "again")),
+                3 if record.attempt() == 1 => {
+                    Outcome::Failed(Failure::retry_after(SECOND, "again"))
+                }
                 _ => Outcome::Done,
             },
         ));
@@ -143,7 +141,9 @@ fn handler_stop_leaves_record_uncommitted() {
     let recovered = Arc::new(AtomicU32::new(0));
     let recovered_flag = Arc::clone(&recovered);
     let mut engine = with_handler(move |record: &Record| match record.offset() {
-        1 if recovered_flag.load(Atomic::Relaxed) == 0 => Outcome::Stop("the disk is full".into()),
+        1 if recovered_flag.load(Atomic::Relaxed) == 0 => {
+            Outcome::Failed(Failure::stop("the disk is full"))
+        }
         _ => Outcome::Done,
     });
     engine

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::trace::{Bridge, Operation, OperationKind, TraceContext};
-use keyway::{Builder, CommitMode, DeadLetters, Outcome, Output, Record, Tracing};
+use keyway::{Builder, CommitMode, DeadLetters, Failure, Outcome, Output, Record, Tracing};
 use tracing::Span;
 
 use super::world::{SECOND, base_builder, echo};
@@ -96,7 +96,7 @@ fn dead_letter_keeps_trace_context() {
     let builder = RecordingBridge::default()
         .builder()
         .dead_letters(DeadLetters::headers("dead"))
-        .handler(|_| Outcome::DeadLetter("bad".into()));
+        .handler(|_| Outcome::Failed(Failure::dead_letter("bad")));
     let dead_letter = engine_with_record(builder, SENDER_TRACEPARENT)
         .run()
         .dead_letters()[0]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use keyway::testing::{TestEngine, TestRecord};
-use keyway::{Builder, Causal, CommitMode, Outcome, Record, Rider, RiderContext};
+use keyway::{Builder, Causal, CommitMode, Failure, Outcome, Record, Rider, RiderContext};
 
 use self::supplier::{stream_time, time_of};
 use super::world::{SECOND, base_builder, echo, engine};
@@ -75,7 +75,7 @@ fn time_stops_at_the_first_incomplete_record() {
         let from = Arc::clone(&first_stuck);
         let builder = service().commit_mode(mode).handler(move |record: &Record| {
             if record.offset() % 700 == 3 && record.offset() >= from.load(Relaxed) {
-                Outcome::retry_after(SECOND, "not yet")
+                Outcome::Failed(Failure::retry_after(SECOND, "not yet"))
             } else {
                 Outcome::Done
             }

@@ -1,7 +1,7 @@
 //! Exactly once: outputs appear together with the committed offset.
 
 use keyway::{
-    Assigned, Builder, CommitMode, DeadLetters, Exhausted, Outcome, Record, Retry, Rider,
+    Assigned, Builder, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Record, Retry, Rider,
     RiderState, Update,
 };
 
@@ -106,7 +106,7 @@ fn outputs_dead_letters_and_offsets_are_atomic() {
         base_builder()
             .dead_letters(DeadLetters::headers(topic("dead")))
             .either_handler(|record: &Record| match record.value() {
-                Some(b"bad") => Outcome::DeadLetter("bad".into()),
+                Some(b"bad") => Outcome::Failed(Failure::dead_letter("bad")),
                 _ => Outcome::Send(vec![echo(record).header("n", "1"), echo(record)]),
             }),
     );

@@ -1,6 +1,6 @@
 //! The problems listed in `Status::troubles`: each kind appears with its details, and disappears on recovery.
 
-use keyway::{Circuit, CommitMode, DeadLetters, Exhausted, Outcome, Record, Retry};
+use keyway::{Circuit, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Record, Retry};
 use serde_json::json;
 
 use super::status_helpers::{
@@ -250,7 +250,7 @@ fn dead_letters_are_a_problem_by_their_share() {
 
 fn reject_bad(record: &Record) -> Outcome {
     match record.value() {
-        Some(b"bad") => Outcome::DeadLetter("rejected".into()),
+        Some(b"bad") => Outcome::Failed(Failure::dead_letter("rejected")),
         _ => Outcome::Done,
     }
 }

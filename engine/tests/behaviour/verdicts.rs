@@ -348,7 +348,10 @@ fn probe_works_while_every_call_is_rejected() {
     let flag = Arc::clone(&is_on);
     let mut engine = engine(base_builder().handler(move |record: &Record| {
         if flag.load(Ordering::Relaxed) {
-            Outcome::Overloaded(Some(SECOND * (40 + record.attempt())), "429".into())
+            Outcome::Failed(Failure::overloaded_for(
+                SECOND * (40 + record.attempt()),
+                "429",
+            ))
         } else {
             Outcome::Done
         }

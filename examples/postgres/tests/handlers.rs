@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use keyway::{Builder, Engine, Exhausted, Failure, Keyway, Outcome, Retry, StartAt, TroubleKind};
+use keyway::{
+    Builder, Engine, Exhausted, Failure, FailureAction, Keyway, Outcome, Retry, StartAt,
+    TroubleKind,
+};
 use keyway_examples::Cluster;
 use keyway_postgres::database::{classify, configure, connect};
 use keyway_postgres::receipts::Receipts;
@@ -171,7 +174,10 @@ fn record_without_topic_id_stops_engine() {
         .read(cluster.topic(), |record| batch.push(record.clone()))
         .unwrap();
     let outcome = Outcome::from(RUNTIME.block_on(ledger::book(state, batch)));
-    assert!(matches!(outcome, Outcome::Stop(_)), "{outcome:?}");
+    assert!(
+        matches!(&outcome, Outcome::Failed(failure) if failure.action() == FailureAction::Stop),
+        "{outcome:?}"
+    );
     assert!(schema.query(BALANCES).is_empty());
 }
 
@@ -194,7 +200,7 @@ fn errors_are_classified() {
         Failure::give_up("rejected with SQLSTATE 23514 by the constraint \"credit_limit\"")
     );
     let conflict = fail("DO 'BEGIN RAISE serialization_failure; END'");
-    assert!(matches!(conflict.into(), Outcome::Postpone(_)));
+    assert!(matches!(conflict.action(), FailureAction::Postpone { .. }));
     for sql in ["SELECT pg_terminate_backend(pg_backend_pid())", "SELECT 1"] {
         let lost = fail(sql);
         assert_eq!(lost, Failure::connection_lost(lost.reason().as_str()));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use deadpool_postgres::Manager;
-use keyway::{Failure, Outcome};
+use keyway::{Failure, FailureAction};
 use keyway_receipts::{deadpool_postgres_0_15 as deadpool, sqlx_0_9};
 use keyway_tests::postgres::Postgres;
 use keyway_tests::wait;
@@ -58,7 +58,7 @@ fn verify<P, C>(
             Some(on_each_connection(WRITE)).filter(|it| it.len() == CONNECTIONS as usize)
         });
         for failure in failures {
-            assert!(matches!(failure.into(), Outcome::Unavailable(_)));
+            assert_eq!(failure.action(), FailureAction::Unavailable);
         }
     };
     assert_eq!(on_each_connection(WRITE), []);

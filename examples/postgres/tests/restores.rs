@@ -3,7 +3,7 @@
 use std::sync::{Arc, mpsc};
 
 use deadpool_postgres::Pool;
-use keyway::{Engine, Failure, Outcome, TroubleKind};
+use keyway::{Engine, Failure, FailureAction, TroubleKind};
 use keyway_examples::Cluster;
 use keyway_postgres::database::configure;
 use keyway_postgres::outbox;
@@ -165,7 +165,7 @@ fn start_waiting(cluster: &Cluster, schema: &Schema<'_>, receipts: &Receipts) ->
     });
     let failure = failures.recv_timeout(TIMEOUT).unwrap();
     assert!(
-        matches!(failure.clone().into(), Outcome::Unavailable(_)),
+        failure.action() == FailureAction::Unavailable,
         "{failure:?}"
     );
     (engine, failure.reason().to_string())

@@ -1,6 +1,6 @@
 //! Two clusters with equal topic names.
 
-use keyway::{DeadLetters, Outcome, Output, Record, StartAt};
+use keyway::{DeadLetters, Failure, Outcome, Output, Record, StartAt};
 use keyway_tests::cluster::{self, Cluster};
 use keyway_tests::command::run_json;
 
@@ -28,7 +28,7 @@ fn all_writes_go_to_the_other_cluster() {
                 .dead_letters(format(dead))
                 .handler(|record: &Record| match record.offset() {
                     0 => Output::to(record.topic()).into(),
-                    _ => Outcome::DeadLetter("bad".into()),
+                    _ => Outcome::Failed(Failure::dead_letter("bad")),
                 }),
         );
         engine

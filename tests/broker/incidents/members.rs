@@ -78,7 +78,7 @@ fn every_record_becomes_a_dead_letter() {
     let mut engine = engine(|builder| {
         builder
             .dead_letters(DeadLetters::headers("orders.dead"))
-            .handler(|_: &Record| Outcome::DeadLetter("http: 400 Bad Request".into()))
+            .handler(|_: &Record| Outcome::Failed(Failure::dead_letter("http: 400 Bad Request")))
     });
     for key in 0..45 {
         feed(&mut engine, [key], Duration::ZERO);
@@ -132,7 +132,7 @@ fn total_throttle_shows_waits_limit_and_error() {
     let mut engine = engine(|builder| {
         builder
             .concurrency(64)
-            .handler(|_: &Record| Outcome::Overloaded(None, ERROR.into()))
+            .handler(|_: &Record| Outcome::Failed(Failure::overloaded(ERROR)))
     });
     for second in 0..90 {
         feed(&mut engine, 20 * second..20 * (second + 1), Duration::ZERO);

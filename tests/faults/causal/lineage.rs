@@ -16,7 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use keyway::causality::{CausalClock, Channel, HEADER, LINEAGE_HEADER, Position};
-use keyway::{Builder, Causal, DeadLetters, Engine, Keyway, Outcome, Output, Record, StartAt};
+use keyway::{
+    Builder, Causal, DeadLetters, Engine, Failure, Keyway, Outcome, Output, Record, StartAt,
+};
 use keyway_stages::{Application, Message, Running, Stage, State, Step, Topic, Utf8};
 use keyway_tests::cluster::{Cluster, Received};
 use keyway_tests::event_log::{EventLog, Kind};
@@ -137,7 +139,7 @@ fn start_services(
         });
     let rejects = writer(orders)
         .dead_letters(DeadLetters::headers(effects.as_str()))
-        .handler(|_: &Record| Outcome::DeadLetter("rejected".into()));
+        .handler(|_: &Record| Outcome::Failed(Failure::dead_letter("rejected")));
     let builders = [
         relay(orders, unread, "hidden", true),
         relay(unread, effects, "relay", false),

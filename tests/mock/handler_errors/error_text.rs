@@ -1,7 +1,7 @@
 //! A handler's error may have any size and content. The engine truncates and escapes it for display.
 
 use keyway::testing::AttemptOutcome;
-use keyway::{Outcome, Record};
+use keyway::{Failure, Outcome, Record};
 use keyway_tests::telemetry;
 
 use super::{SECOND, base_builder, engine};
@@ -45,7 +45,7 @@ fn log_and_status_are_sanitized() {
 #[test]
 fn stop_reason_is_sanitized() {
     telemetry::keep();
-    let stop = |_: &Record| Outcome::Stop(hostile_error_text("hostile-stop").into());
+    let stop = |_: &Record| Outcome::Failed(Failure::stop(hostile_error_text("hostile-stop")));
     let mut engine = engine(base_builder().handler(stop));
     engine.feed("orders", 0, "k", "").advance(SECOND);
     let reason = engine

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use keyway::dead_letters::DeadLetter;
 use keyway::testing::{MockFault, MockRequest};
-use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Outcome, Output, Record, Retry, decode};
+use keyway::{
+    Builder, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Output, Record, Retry, decode,
+};
 use keyway_tests::cluster::read_topic;
 use keyway_tests::{count, telemetry};
 
@@ -163,7 +165,7 @@ fn undecodable_record_is_not_quoted() {
 fn rejected_replay_leaks_nothing() {
     let world = world(4);
     let dead_lettering = world.start(|builder| {
-        forwarding(builder).handler(|_: &Record| Outcome::DeadLetter("it is bad".into()))
+        forwarding(builder).handler(|_: &Record| Outcome::Failed(Failure::dead_letter("it is bad")))
     });
     dead_lettering.until_status("four dead letters", |status| {
         count::exactly(status.dead_letters, 4)
@@ -187,7 +189,7 @@ fn rejected_replay_leaks_nothing() {
         match DeadLetter::open(letter) {
             Ok(letter) if letter.story.topic == "t" => letter.output_to(OUTPUT_TOPIC).into(),
             Ok(_) => Outcome::Skip,
-            Err(why) => Outcome::GiveUp(why.to_string().into()),
+            Err(why) => Outcome::Failed(Failure::give_up(why.to_string())),
         }
     });
     let run = Run::of(replay.retry(Retry::every(Duration::from_millis(20))));

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, GroupError, OpenTransactions};
-use keyway::{Outcome, Rate, Record, Status, TopicPartition};
+use keyway::{Failure, Outcome, Rate, Record, Status, TopicPartition};
 
 use self::filtered::{Replay, Selection};
 use self::outputs::{OutputOptions, Outputs, Timestamps};
@@ -474,10 +474,10 @@ fn replay_record(dlq_record: &Record, pass: Pass, outputs: &Outputs) -> Outcome 
 
 /// Defers a dead letter, and with it all later ones, to the next replay.
 fn defer() -> Outcome {
-    Outcome::retry_after(
+    Outcome::Failed(Failure::retry_after(
         DEFERRED_DELAY,
         "not an error: dead letters from here on were written after the replay started, and are left for another one",
-    )
+    ))
 }
 
 /// An observer that counts the sent records.

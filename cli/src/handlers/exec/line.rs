@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use keyway::decode::{self, Decode};
 
-use keyway::{Outcome, Output, Record};
+use keyway::{Failure, FailureAction, Outcome, Output, Record};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -170,12 +170,18 @@ impl From<&Outcome> for Effect {
             Outcome::Done => Self::Done,
             Outcome::Send(_) => Self::Outputs,
             Outcome::Skip => Self::Skip,
-            Outcome::DeadLetter(_) => Self::DeadLetter,
-            Outcome::Stop(_) => Self::Stop,
+            Outcome::Failed(failure) => match failure.action() {
+                FailureAction::DeadLetter => Self::DeadLetter,
+                FailureAction::Stop => Self::Stop,
+                _ => Self::Retry,
+            },
             _ => Self::Retry,
         }
     }
 }
+
+/// The error of a `retry` that has none of its own.
+pub(super) const RETRY_REQUESTED: &str = "the handler asked for another attempt";
 
 /// Returns the effect of a line, if it is a response for this record.
 pub(super) fn effect_on(record: &RequestId, line: &[u8]) -> Option<Effect> {
@@ -206,10 +212,7 @@ pub(super) fn outcome(
     response.check_fields()?;
     let after = response.after.as_deref().map(parse::duration).transpose();
     let after = after.map_err(|error| format!("after: {error}"))?;
-    let has_reason = response.error.is_some();
-    let reason = response
-        .error
-        .unwrap_or_else(|| DEFAULT_ERROR_TEXT.to_owned());
+    let error_or = |default: &str| response.error.unwrap_or_else(|| default.to_owned());
     Ok(match response.outcome {
         OutcomeName::Done => match response.outputs {
             None => Outcome::Done,
@@ -218,19 +221,26 @@ pub(super) fn outcome(
                 Outcome::Send(outputs.collect::<Result<_, _>>()?)
             }
         },
-        OutcomeName::Retry => match after {
-            Some(delay) if has_reason => Outcome::retry_after(delay, reason),
-            None if has_reason => Outcome::Failed(reason.into()),
-            after => Outcome::Retry { after },
-        },
-        OutcomeName::Overloaded if has_reason => Outcome::Overloaded(after, reason.into()),
-        OutcomeName::Overloaded => Outcome::Overloaded(after, "the child is overloaded".into()),
+        OutcomeName::Retry => {
+            let error = error_or(RETRY_REQUESTED);
+            Outcome::Failed(match after {
+                Some(delay) => Failure::retry_after(delay, error),
+                None => error.into(),
+            })
+        }
+        OutcomeName::Overloaded => {
+            let error = error_or("the child is overloaded");
+            Outcome::Failed(match after {
+                Some(delay) => Failure::overloaded_for(delay, error),
+                None => Failure::overloaded(error),
+            })
+        }
         OutcomeName::Postpone => {
             Outcome::Postpone(after.ok_or(r#""postpone" needs "after", like "30s""#)?)
         }
-        OutcomeName::DeadLetter => Outcome::DeadLetter(reason.into()),
+        OutcomeName::DeadLetter => Failure::dead_letter(error_or(DEFAULT_ERROR_TEXT)).into(),
         OutcomeName::Skip => Outcome::Skip,
-        OutcomeName::Stop => Outcome::Stop(reason.into()),
+        OutcomeName::Stop => Failure::stop(error_or(DEFAULT_ERROR_TEXT)).into(),
     })
 }
 

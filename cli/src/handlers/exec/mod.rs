@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use keyway::{BatchOutcome, Outcome, Reason, Record};
+use keyway::{BatchOutcome, Failure, Outcome, Reason, Record};
 use tokio::sync::watch;
 
 use super::batch::Batch;
@@ -447,7 +447,9 @@ impl External for ChildPool {
             Err(outcome) => return outcome,
         };
         let outcome = match self.call(&[record], request).await {
-            Ok(mut outcomes) => outcomes.pop().unwrap_or(Outcome::Retry { after: None }),
+            Ok(mut outcomes) => outcomes
+                .pop()
+                .unwrap_or_else(|| Outcome::Failed(line::RETRY_REQUESTED.into())),
             Err(failure) => failure.into(),
         };
         tombstones::explain(slice::from_ref(record), outcome)
@@ -487,9 +489,11 @@ impl From<String> for CallFailure {
 impl From<CallFailure> for Outcome {
     fn from(failure: CallFailure) -> Self {
         match failure {
-            CallFailure::Failed(reason) => Outcome::Failed(reason.context("exec")),
-            CallFailure::Unavailable(reason) => Outcome::Unavailable(reason.context("exec")),
-            CallFailure::Stop(reason) => Outcome::Stop(format!("exec: {reason}").into()),
+            CallFailure::Failed(reason) => Outcome::Failed(reason.context("exec").into()),
+            CallFailure::Unavailable(reason) => {
+                Outcome::Failed(Failure::unavailable(reason.context("exec")))
+            }
+            CallFailure::Stop(reason) => Outcome::Failed(Failure::stop(format!("exec: {reason}"))),
         }
     }
 }

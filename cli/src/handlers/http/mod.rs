@@ -28,7 +28,7 @@ use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
-use keyway::{BatchOutcome, Failure, Outcome, Record};
+use keyway::{BatchOutcome, Failure, FailureAction, Outcome, Record};
 use tokio::time::Instant;
 
 pub(super) use self::passed::HeaderPattern;
@@ -147,8 +147,8 @@ impl HttpHandler {
             self.unanswered.add(records);
         }
         Err(match unavailable {
-            Some(reason) => Outcome::Unavailable(reason.context("http")),
-            None => Outcome::Failed(error.context("http")),
+            Some(reason) => Outcome::Failed(Failure::unavailable(reason.context("http"))),
+            None => Outcome::Failed(error.context("http").into()),
         })
     }
 
@@ -164,7 +164,7 @@ impl HttpHandler {
             let read = body::read_to_end(&head, body, deadline, self.timeout).await;
             return read.map_err(|error| {
                 self.unanswered.add(records);
-                Outcome::Failed(error.context("http"))
+                Outcome::Failed(error.context("http").into())
             });
         }
         let quoted = body::drain(body, deadline, self.max_quoted_bytes).await;
@@ -179,7 +179,7 @@ impl HttpHandler {
     async fn request_of(&self, record: &Record) -> Result<(HeaderMap, Vec<u8>), Outcome> {
         let decoded = self.requests.decode(record).await?;
         // If the record's headers can't be converted, a retry would fail in the same way.
-        let give_up = |error| Outcome::GiveUp(format!("http: {error}").into());
+        let give_up = |error| Outcome::Failed(Failure::give_up(format!("http: {error}")));
         let mut headers = headers::of(record, &decoded, &self.requests).map_err(give_up)?;
         self.passed_headers
             .add_to(&mut headers, record)
@@ -220,8 +220,12 @@ impl External for HttpHandler {
                     .map(|record| self.on_success.of(record))
                     .collect(),
             ),
-            // The status doesn't say which record is rejected, so the batch is split.
-            Err(Outcome::GiveUp(reason)) => Failure::give_up(reason).into(),
+            // A server that names a delay expects the same request again, so the batch is not split.
+            Err(Outcome::Failed(failure))
+                if matches!(failure.action(), FailureAction::Retry(Some(_))) =>
+            {
+                BatchOutcome::All(failure.into())
+            }
             Err(outcome) => outcome.into(),
         };
         batch.finish(outcome)

@@ -25,7 +25,7 @@ pub(super) fn delay(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use keyway::{Failure, Outcome};
+    use keyway::{Failure, FailureAction};
 
     use super::*;
 
@@ -36,8 +36,8 @@ mod tests {
         headers.insert(RETRY_AFTER, retry_after.parse().unwrap());
         headers.extend(date.map(|date| (DATE, date.parse().unwrap())));
         let delay = delay(&headers, parse_http_date(NOW).unwrap());
-        match Failure::http_status(429, delay, "").into() {
-            Outcome::Overloaded(delay, _) => delay.map(|delay| delay.as_secs()),
+        match Failure::http_status(429, delay, "").action() {
+            FailureAction::Overloaded(delay) => delay.map(|delay| delay.as_secs()),
             other => panic!("{other:?}"),
         }
     }

@@ -144,7 +144,7 @@ impl fmt::Display for StatusPattern {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use keyway::{Failure, Outcome};
+    use keyway::{Failure, FailureAction};
 
     use super::*;
 
@@ -166,10 +166,10 @@ mod tests {
     fn assert_class(statuses: &Statuses, class: StatusClass, codes: impl IntoIterator<Item = u16>) {
         for code in codes {
             let status = statuses.equivalent(StatusCode::from_u16(code).unwrap());
-            let found = match Failure::http_status(status.as_u16(), None, "").into() {
+            let found = match Failure::http_status(status.as_u16(), None, "").action() {
                 _ if status.is_success() => StatusClass::Done,
-                Outcome::Overloaded(..) => StatusClass::Overloaded,
-                Outcome::GiveUp(_) => StatusClass::Reject,
+                FailureAction::Overloaded(_) => StatusClass::Overloaded,
+                FailureAction::GiveUp => StatusClass::Reject,
                 _ => StatusClass::Retry,
             };
             assert_eq!(found, class, "{code}");

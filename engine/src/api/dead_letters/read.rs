@@ -14,13 +14,13 @@ use crate::api::record::{Header, Record, UnreadableHeaders};
 ///
 /// ```
 /// use keyway::dead_letters::DeadLetter;
-/// use keyway::{Outcome, Record};
+/// use keyway::{Failure, Outcome, Record};
 ///
 /// // A handler for a dead-letter topic that replays each record to its original partition.
 /// fn replay(letter: &Record) -> Outcome {
 ///     match DeadLetter::open(letter) {
 ///         Ok(dead) => dead.replay().into(),
-///         Err(error) => Outcome::GiveUp(error.to_string().into()),
+///         Err(error) => Failure::give_up(error.to_string()).into(),
 ///     }
 /// }
 /// # let _ = keyway::Route::handler(replay);

@@ -39,7 +39,7 @@ pub struct Report {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// A handler returned [`Outcome::Stop`](crate::Outcome::Stop). The record stays incomplete.
+    /// A handler returned [`Failure::stop`](crate::Failure::stop). The record stays incomplete.
     #[error("the handler stopped the engine at {partition}, offset {offset}: {}", logged_error(.reason))]
     Handler {
         /// Partition of the record.

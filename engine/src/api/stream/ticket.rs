@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::api::failure::Failure;
 use crate::api::outcome::Outcome;
 use crate::base::replies::Replies;
 
@@ -77,9 +78,9 @@ impl Ticket {
         let outcome = match outcome {
             Outcome::Send(outputs) if outputs.is_empty() => Outcome::Done,
             Outcome::SendWith(outputs, update) if outputs.is_empty() => Outcome::DoneWith(update),
-            Outcome::Send(_) | Outcome::SendWith(..) => {
-                Outcome::Stop("an ordered stream's `Ack` takes no outputs: send them with `Engine::send`, and acknowledge after its receipt".into())
-            }
+            Outcome::Send(_) | Outcome::SendWith(..) => Outcome::Failed(Failure::stop(
+                "an ordered stream's `Ack` takes no outputs: send them with `Engine::send`, and acknowledge after its receipt",
+            )),
             outcome => outcome,
         };
         if !matches!(

@@ -11,7 +11,7 @@ impl Route {
     /// Sets whether latency limits the concurrency, for a dependency that queues calls instead of rejecting them.
     /// [`Route::concurrency`] stays the ceiling. Default: [`Adaptive::Off`].
     ///
-    /// Rejections ([`Outcome::Overloaded`](crate::Outcome::Overloaded)) lower the concurrency without this setting.
+    /// Rejections ([`Failure::overloaded`](crate::Failure::overloaded)) lower the concurrency without this setting.
     pub fn adaptive(mut self, mode: Adaptive) -> Self {
         self.own_settings.adaptive = Some(mode);
         self

@@ -20,6 +20,7 @@ use slab::Slab;
 
 use self::overdue::OverdueAcks;
 use super::Writes;
+use crate::api::failure::FailureAction;
 use crate::api::outcome::Outcome;
 use crate::api::record::{Message, Record, SharedRecord};
 use crate::api::stream::{AbandonedLane, LaneChannel, StreamAck, StreamSender, Ticket};
@@ -286,12 +287,16 @@ impl OrderedStream {
         match nack {
             _ if !is_first => {}
             Outcome::NotTaken => {}
-            Outcome::Failed(_) | Outcome::Retry { .. } | Outcome::RetryAfter(..)
-                if cx.shared.cancelled(at.slot, at.epoch) || self.sender.is_dropped() => {}
-            Outcome::Failed(reason) => {
+            Outcome::Failed(failure)
+                if matches!(failure.action(), FailureAction::Retry(_))
+                    && (cx.shared.cancelled(at.slot, at.epoch) || self.sender.is_dropped()) => {}
+            Outcome::Failed(failure) if failure.action() == FailureAction::Retry(None) => {
                 let record = Record::new(sending.payload, &at, 0, Arc::clone(&cx.shared));
-                report_outcome(Outcome::Failed(reason.clone()), &record, cx.observer());
-                sending.payload = record.into_parts().0.with_reason(&reason, &cx.shared);
+                report_outcome(failure.clone().into(), &record, cx.observer());
+                sending.payload = record
+                    .into_parts()
+                    .0
+                    .with_reason(failure.reason(), &cx.shared);
                 return core.outputs_failed(sending, now);
             }
             other => drop(record.replace_nack(Some(other))),

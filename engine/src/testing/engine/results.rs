@@ -13,7 +13,7 @@ use crate::testing::outputs::TestOutput;
 impl TestEngine {
     /// The engine's exit result; `None` while it runs. `Ok` after a stop, a drain or
     /// [`Builder::record_limit`](crate::Builder::record_limit), and `Err` for a reason such as
-    /// [`Outcome::Stop`](crate::Outcome::Stop).
+    /// [`Failure::stop`](crate::Failure::stop).
     pub fn ended(&self) -> Option<Result<Report, StopReason>> {
         self.exit_result.clone()
     }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::blocking::PollGuard;
 use super::worker::Worker;
+use crate::api::failure::Failure;
 use crate::api::handler::{AsyncHandler, BoxFuture};
 use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 use crate::api::record::{Message, Record};
@@ -242,7 +243,9 @@ impl Drop for AsyncWorker {
 
 /// Returns the outcome of a call that the runtime's shutdown has ended. It uses no attempt.
 fn interrupted() -> Outcome {
-    Outcome::Unavailable("the tokio runtime shut down during the handler call".into())
+    Outcome::Failed(Failure::unavailable(
+        "the tokio runtime shut down during the handler call",
+    ))
 }
 
 /// Replaces a failure that comes while the runtime shuts down. One of its threads may still poll the handler when another
@@ -276,7 +279,7 @@ fn start<T: From<Outcome> + Send + 'static>(
             Ok(sleep) => *timer = Some(Box::pin(sleep)),
             Err(_) => {
                 guarded(|| drop(future));
-                let stop = Outcome::Stop(NO_TIME_DRIVER.into());
+                let stop = Outcome::Failed(Failure::stop(NO_TIME_DRIVER));
                 return Ok(Box::pin(std::future::ready(stop.into())));
             }
         },

@@ -333,7 +333,7 @@ fn batch_outcomes_map_to_results() {
             tokio::task::yield_now().await;
             match records.len() {
                 1 => Ok(vec![Outcome::Done]),
-                2 => Ok(vec![Outcome::Retry { after: None }, Outcome::Done]),
+                2 => Ok(vec![Outcome::Failed("again".into()), Outcome::Done]),
                 _ => Err("too many"),
             }
         },

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use keyway::testing::{AttemptOutcome, TestEngine};
-use keyway::{Circuit, DeadLetters, Exhausted, Ordering, Outcome, Record, Retry, Route};
+use keyway::{Circuit, DeadLetters, Exhausted, Failure, Ordering, Outcome, Record, Retry, Route};
 
 use crate::world::{SECOND, base_builder, engine};
 
@@ -74,7 +74,7 @@ impl Service {
         let respond = move |record: &Record| match record.value() {
             _ if down.load(Relaxed) => Outcome::Failed("connection refused".into()),
             Some(b"200") => Outcome::Done,
-            Some(b"400") => Outcome::GiveUp("400".into()),
+            Some(b"400") => Outcome::Failed(Failure::give_up("400")),
             _ => Outcome::Failed("500".into()),
         };
         let route = match setup.batch {

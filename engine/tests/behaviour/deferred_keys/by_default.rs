@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use keyway::testing::TestEngine;
-use keyway::{Builder, CommitMode, MapFormat, Observer, Outcome, Output, Record, Route};
+use keyway::{Builder, CommitMode, Failure, MapFormat, Observer, Outcome, Output, Record, Route};
 
 use super::{BUFFER, RECORDS, Service, deferred, feed};
 use crate::status_helpers::{MINUTE, json_of};
@@ -40,9 +40,9 @@ fn reason(engine: &mut TestEngine) -> String {
 fn failing_key_stalls_nothing() {
     for outcome in [
         failed,
-        || Outcome::Overloaded(None, "busy".into()),
-        || Outcome::Unavailable("down".into()),
-        || Outcome::GiveUp("bad".into()),
+        || Outcome::Failed(Failure::overloaded("busy")),
+        || Outcome::Failed(Failure::unavailable("down")),
+        || Outcome::Failed(Failure::give_up("bad")),
     ] {
         let service = Service::default();
         let mut engine = stuck(&service, unset().rider(|_| Some(vec![1])), outcome);

@@ -1,7 +1,9 @@
 //! A member with `batch_same_lane` finishes the deferred keys that it finds.
 
 use keyway::testing::TestEngine;
-use keyway::{Assigned, Builder, CommitMode, DeadLetters, Ordering, Outcome, Record, RiderState};
+use keyway::{
+    Assigned, Builder, CommitMode, DeadLetters, Failure, Ordering, Outcome, Record, RiderState,
+};
 
 use super::{RECORDS, Service, deferred, deferring};
 use crate::status_helpers::MINUTE;
@@ -90,7 +92,7 @@ fn nothing_finishes_behind_a_failure() {
             let builder = batching(move |record| match record.offset() {
                 200 => own.handle(record),
                 offset if offset == skipped => Outcome::Skip,
-                offset if offset == dead => Outcome::DeadLetter("invalid".into()),
+                offset if offset == dead => Outcome::Failed(Failure::dead_letter("invalid")),
                 _ => Outcome::Send(vec![echo(record)]),
             });
             let mut engine = deploy(

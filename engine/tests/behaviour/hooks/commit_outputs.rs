@@ -7,8 +7,8 @@ use keyway::hooks::Completing;
 use keyway::offsets::Offset;
 use keyway::testing::{TestCluster, TestEngine};
 use keyway::{
-    BuildError, Builder, CommitMode, DeadLetters, Exhausted, Outcome, Output, Reason, Record,
-    Retry, StopReason,
+    BuildError, Builder, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Output, Reason,
+    Record, Retry, StopReason,
 };
 
 use super::ledger::{HUGE, Ledger, States, replay, state};
@@ -243,7 +243,7 @@ fn state_matches_commits_under_random_faults() {
 fn skipped_records_are_listed_separately() {
     let builder = base_builder().handler(|record: &Record| match record.offset() {
         0 => Outcome::Skip,
-        1 => Outcome::GiveUp("no".into()),
+        1 => Outcome::Failed(Failure::give_up("no")),
         _ => Outcome::Done,
     });
     let mut engine = engine(builder.commit_outputs(|completing| {

@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use keyway::hooks::{Completing, Preparation, Stored};
-use keyway::{Builder, Observer, Outcome, Output, Reason, Record, TopicPartition};
+use keyway::{Builder, Failure, Observer, Outcome, Output, Reason, Record, TopicPartition};
 
 /// More bytes than a broker accepts by default.
 pub(crate) const HUGE: usize = 1_100_000;
@@ -97,9 +97,9 @@ impl Ledger {
                 huge.insert(record.offset());
                 output.value(vec![0; HUGE]).into()
             }
-            b"bad" => Outcome::GiveUp("bad".into()),
+            b"bad" => Outcome::Failed(Failure::give_up("bad")),
             b"wary" if state.iter().any(|offset| huge.contains(offset)) => {
-                Outcome::GiveUp("wary".into())
+                Outcome::Failed(Failure::give_up("wary"))
             }
             _ => Outcome::Done,
         }

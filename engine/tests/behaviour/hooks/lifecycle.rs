@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use keyway::hooks::{Preparation, Stored};
 use keyway::testing::TestEngine;
-use keyway::{Observer, Outcome, Reason, Record, StopReason, TopicPartition};
+use keyway::{Failure, Observer, Outcome, Reason, Record, StopReason, TopicPartition};
 
 use crate::world::{SECOND, base_builder, engine};
 
@@ -143,7 +143,7 @@ fn left_is_called_once_after_last_stored() {
     let (sender, received) = channel();
     let received = || Vec::from_iter(received.try_iter());
     let builder = base_builder().handler(|record: &Record| match record.key() {
-        Some(b"stuck") => Outcome::GiveUp("no".into()),
+        Some(b"stuck") => Outcome::Failed(Failure::give_up("no")),
         _ => Outcome::Done,
     });
     let mut engine = engine(builder.observer(NamedObserver("", sender)));

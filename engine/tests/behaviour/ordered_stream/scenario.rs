@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use keyway::Outcome;
+use keyway::{Failure, FailureAction, Outcome};
 
 use crate::world::SECOND;
 
@@ -89,10 +89,10 @@ fn retryable(rng: &mut Rng) -> Outcome {
     let delay = pick(rng, [1, 3]) * SECOND;
     let outcomes = [
         Outcome::Failed("an error".into()),
-        Outcome::retry_after(delay, "later"),
-        Outcome::Overloaded(None, "busy".into()),
-        Outcome::Overloaded(Some(delay), "busy".into()),
-        Outcome::Unavailable("down".into()),
+        Outcome::Failed(Failure::retry_after(delay, "later")),
+        Outcome::Failed(Failure::overloaded("busy")),
+        Outcome::Failed(Failure::overloaded_for(delay, "busy")),
+        Outcome::Failed(Failure::unavailable("down")),
         Outcome::Postpone(delay),
     ];
     pick(rng, outcomes)
@@ -101,7 +101,9 @@ fn retryable(rng: &mut Rng) -> Outcome {
 /// An overloaded flush makes the stream crawl, which is a known limit. So this pipeline follows the manual's advice.
 fn of_whole_flush(rng: &mut Rng) -> Outcome {
     match retryable(rng) {
-        Outcome::Overloaded(_, reason) => Outcome::Unavailable(reason),
+        Outcome::Failed(failure) if matches!(failure.action(), FailureAction::Overloaded(_)) => {
+            Failure::unavailable(failure).into()
+        }
         outcome => outcome,
     }
 }
@@ -109,8 +111,8 @@ fn of_whole_flush(rng: &mut Rng) -> Outcome {
 fn of_one_row(rng: &mut Rng) -> Outcome {
     let outcomes = [
         retryable(rng),
-        Outcome::GiveUp("bad".into()),
-        Outcome::DeadLetter("bad".into()),
+        Outcome::Failed(Failure::give_up("bad")),
+        Outcome::Failed(Failure::dead_letter("bad")),
         Outcome::Skip,
     ];
     pick(rng, outcomes)

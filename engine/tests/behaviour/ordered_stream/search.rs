@@ -13,7 +13,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{
-    Ack, BatchOutcome, Builder, DeadLetters, Exhausted, Outcome, Record, RecordStream, Retry,
+    Ack, BatchOutcome, Builder, DeadLetters, Exhausted, Failure, Outcome, Record, RecordStream,
+    Retry,
 };
 
 use super::scenario::{Input, STEP, Scenario};
@@ -244,7 +245,7 @@ fn plain() -> Scenario {
 #[test]
 fn unavailable_flush_is_no_crawl() {
     let scenario = Scenario {
-        failed_flushes: vec![(Duration::ZERO, Outcome::Unavailable("429".into()))],
+        failed_flushes: vec![(Duration::ZERO, Outcome::Failed(Failure::unavailable("429")))],
         partition_buffer: Some(200),
         ..plain()
     };

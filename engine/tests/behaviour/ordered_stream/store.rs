@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use keyway::{BatchOutcome, Outcome, Record};
+use keyway::{BatchOutcome, FailureAction, Outcome, Record};
 
 use super::scenario::{Input, Scenario};
 
@@ -26,10 +26,13 @@ fn number_in(bytes: Option<&[u8]>) -> u32 {
 }
 
 fn is_final(outcome: &Outcome) -> bool {
-    matches!(
-        outcome,
-        Outcome::GiveUp(_) | Outcome::DeadLetter(_) | Outcome::Skip
-    )
+    match outcome {
+        Outcome::Failed(failure) => matches!(
+            failure.action(),
+            FailureAction::GiveUp | FailureAction::DeadLetter
+        ),
+        outcome => *outcome == Outcome::Skip,
+    }
 }
 
 impl Store {

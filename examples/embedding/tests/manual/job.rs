@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use keyway::group::{Group, GroupError, OpenTransactions};
-use keyway::{ClientConfig, Keyway, Outcome, Record, Report};
+use keyway::{ClientConfig, Failure, Keyway, Outcome, Record, Report};
 use keyway_tests::wait;
 
 use super::Fixture;
@@ -14,7 +14,7 @@ include!("snippets/run_to_end.rs");
 
 fn handle(record: &Record) -> Outcome {
     match record.value() {
-        Some(b"stop") => Outcome::Stop("on purpose".into()),
+        Some(b"stop") => Outcome::Failed(Failure::stop("on purpose")),
         _ => Outcome::Done,
     }
 }

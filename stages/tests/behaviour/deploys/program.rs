@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use fastrand::Rng;
 use keyway::{
-    Assigned, Builder, Causal, ClientConfig, CommitMode, Keyway, Ordering, Outcome, Output, Rate,
-    Record, Rider, RiderState, StartAt,
+    Assigned, Builder, Causal, ClientConfig, CommitMode, Failure, Keyway, Ordering, Outcome,
+    Output, Rate, Record, Rider, RiderState, StartAt,
 };
 use keyway_stages::{Application, Json, Message, Stage, State, Step, Topic, Utf8, json};
 
@@ -247,7 +247,7 @@ impl Program {
             let id = ((*topic, record.partition()), record.offset());
             let outputs = vec![Output::to(OUTPUTS)];
             match call(&journal, id, record.key().unwrap(), None) {
-                Err(error) => Outcome::retry_after(STEP * 10, error),
+                Err(error) => Outcome::Failed(Failure::retry_after(STEP * 10, error)),
                 Ok(()) if has_state => Outcome::SendWith(outputs, keyway::Update::new(())),
                 Ok(()) => Outcome::Send(outputs),
             }

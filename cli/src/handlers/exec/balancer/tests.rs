@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyway::Failure;
+
 use super::*;
 
 /// Times are in milliseconds.
@@ -95,7 +97,7 @@ fn simulate_with(
             balancer.begin_call(&mut health, &ids, at(time));
             let outcomes = Vec::from_iter(ids.iter().map(|id| {
                 if fails(child, id.0, time) {
-                    Outcome::Retry { after: None }
+                    Outcome::Failed("again".into())
                 } else {
                     Outcome::Done
                 }
@@ -333,7 +335,9 @@ fn bad_records_start_and_throttle_no_child() {
 }
 
 const MOMENT: Duration = Duration::from_millis(1);
-const FAILURE: [Outcome; 1] = [Outcome::Retry { after: None }];
+fn failure() -> [Outcome; 1] {
+    [Outcome::Failed("again".into())]
+}
 
 /// Returns a child that has succeeded once.
 fn working_child(balancer: &mut Balancer, now: Instant) -> Health {
@@ -349,15 +353,15 @@ fn delay(success_time: Duration, pause: Duration) -> Option<Duration> {
     for _ in 0..CALLS_TO_RECONNECT {
         balancer.begin_call(&mut failing, &ids, now);
         balancer.begin_call(&mut other, &[], now);
-        balancer.record(&mut failing, &ids, &FAILURE, now);
+        balancer.record(&mut failing, &ids, &failure(), now);
         balancer.begin_call(&mut failing, &ids, now);
         now += success_time;
         balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], now);
-        balancer.record(&mut failing, &ids, &FAILURE, now);
+        balancer.record(&mut failing, &ids, &failure(), now);
     }
     now += pause;
     balancer.begin_call(&mut failing, &ids, now);
-    let throttle = balancer.record(&mut failing, &ids, &FAILURE, now)?;
+    let throttle = balancer.record(&mut failing, &ids, &failure(), now)?;
     balancer.record(&mut failing, &ids, &[Outcome::Done], throttle.until);
     assert!(!failing.is_broken());
     Some(throttle.until - now)
@@ -378,7 +382,7 @@ fn throttling_outlasts_idleness() {
 fn after_an_outage(balancer: &mut Balancer, now: Instant) -> [Health; 2] {
     let [mut failing, mut other] = [(); 2].map(|()| working_child(balancer, now));
     for record in 1..=20 {
-        balancer.record(&mut failing, &[RecordId(record)], &FAILURE, now);
+        balancer.record(&mut failing, &[RecordId(record)], &failure(), now);
     }
     balancer.record(&mut other, &[RecordId(1)], &[Outcome::Done], now);
     [failing, other]
@@ -391,7 +395,7 @@ fn calls_until_throttled(pause: Duration, record: u64, successes: u32) -> Option
     (1..100).find(|call| {
         let now = start + pause + *call * MOMENT;
         balancer.begin_call(&mut failing, &ids, now);
-        let throttle = balancer.record(&mut failing, &ids, &FAILURE, now);
+        let throttle = balancer.record(&mut failing, &ids, &failure(), now);
         if *call <= successes {
             balancer.begin_call(&mut other, &[], now);
             balancer.record(&mut other, &[RecordId(0)], &[Outcome::Done], now + MOMENT);
@@ -415,7 +419,7 @@ fn successes_while_idle_throttle_no_child() {
         now += MOMENT;
         let (child, ids, outcome) = match call % 5 {
             0 => (&mut other, [RecordId(0)], &[Outcome::Done]),
-            _ => (&mut failing, [RecordId(2)], &FAILURE),
+            _ => (&mut failing, [RecordId(2)], &failure()),
         };
         balancer.begin_call(child, &ids, now);
         let throttle = balancer.record(child, &ids, outcome, now + MOMENT / 2);
@@ -435,7 +439,7 @@ fn success_before_an_outage_attracts_no_retry() {
     let (mut balancer, now, ids) = (Balancer::default(), Instant::now(), [RecordId(1)]);
     let mut children = [working_child(&mut balancer, now), Health::new(now)];
     for child in &mut children {
-        balancer.record(child, &ids, &FAILURE, now);
+        balancer.record(child, &ids, &failure(), now);
     }
     let idle = children.iter().enumerate().rev();
     assert_eq!(balancer.choose(idle, &ids, now), Some(1));
@@ -451,7 +455,7 @@ fn few_failures_wake_no_dormant_child() {
             start + 2 * DORMANT_AFTER + Duration::from_millis(10 * call),
         );
         balancer.begin_call(&mut flaky, &ids, now);
-        balancer.record(&mut flaky, &ids, &FAILURE, now);
+        balancer.record(&mut flaky, &ids, &failure(), now);
         balancer.begin_call(&mut other, &[], now);
         balancer.record(&mut other, &ids, &[Outcome::Done], now + MOMENT);
         balancer.choose([&flaky, &dormant].into_iter().enumerate(), &ids, now) == Some(1)
@@ -463,16 +467,16 @@ fn few_failures_wake_no_dormant_child() {
 fn deliberate_responses_neither_start_nor_end_a_streak() {
     let (mut balancer, now) = (Balancer::default(), Instant::now());
     let outcomes = [
-        Outcome::Overloaded(None, "busy".into()),
+        Outcome::Failed(Failure::overloaded("busy")),
         Outcome::Postpone(Duration::ZERO),
-        Outcome::DeadLetter("invalid".into()),
+        Outcome::Failed(Failure::dead_letter("invalid")),
         Outcome::Skip,
     ];
     let mut child = Health::new(now);
     for calls in [None, Some(1)] {
         balancer.record(&mut child, &[0, 1, 2, 3].map(RecordId), &outcomes, now);
         assert_eq!(child.recent_failures().map(|recent| recent.calls), calls);
-        balancer.record(&mut child, &[RecordId(4)], &FAILURE, now);
+        balancer.record(&mut child, &[RecordId(4)], &failure(), now);
     }
 }
 
@@ -480,7 +484,7 @@ fn deliberate_responses_neither_start_nor_end_a_streak() {
 fn healthy_part_of_a_failed_batch_is_no_evidence() {
     let (mut balancer, now) = (Balancer::default(), Instant::now());
     let [mut child, mut other] = [(); 2].map(|()| Health::new(now));
-    let failures = [(); 2].map(|()| Outcome::Retry { after: None });
+    let failures = [(); 2].map(|()| Outcome::Failed("again".into()));
     balancer.record(&mut child, &[0, 1].map(RecordId), &failures, now);
     let evidence = child.streak.expect("a streak").evidence;
     for (record, expected) in [(0, false), (1, true)] {
@@ -492,7 +496,8 @@ fn healthy_part_of_a_failed_batch_is_no_evidence() {
 #[test]
 fn delayed_retry_counts_against_a_child() {
     let (mut balancer, now) = (Balancer::default(), Instant::now());
-    let (mut child, after) = (Health::new(now), Some(Duration::from_secs(1)));
-    balancer.record(&mut child, &[RecordId(0)], &[Outcome::Retry { after }], now);
+    let (mut child, after) = (Health::new(now), Duration::from_secs(1));
+    let outcomes = [Failure::retry_after(after, "again").into()];
+    balancer.record(&mut child, &[RecordId(0)], &outcomes, now);
     assert_eq!(child.recent_failures().map(|recent| recent.calls), Some(1));
 }

@@ -22,22 +22,23 @@ fn parses_each_outcome() {
         (r#""outcome":"skip""#, Outcome::Skip),
         (
             r#""outcome":"overloaded""#,
-            Outcome::Overloaded(None, "the child is overloaded".into()),
+            Outcome::Failed(Failure::overloaded("the child is overloaded")),
         ),
         (
             r#""outcome":"overloaded","after":"2s","error":"quota""#,
-            Outcome::Overloaded(Some(seconds(2)), "quota".into()),
+            Outcome::Failed(Failure::overloaded_for(seconds(2), "quota")),
         ),
         (
             r#""outcome":"postpone","after":"1m""#,
             Outcome::Postpone(seconds(60)),
         ),
-        (r#""outcome":"retry""#, Outcome::Retry { after: None }),
+        (
+            r#""outcome":"retry""#,
+            Outcome::Failed(RETRY_REQUESTED.into()),
+        ),
         (
             r#""outcome":"retry","after":"5s""#,
-            Outcome::Retry {
-                after: Some(seconds(5)),
-            },
+            Outcome::Failed(Failure::retry_after(seconds(5), RETRY_REQUESTED)),
         ),
         (
             r#""outcome":"retry","error":"busy""#,
@@ -45,19 +46,19 @@ fn parses_each_outcome() {
         ),
         (
             r#""outcome":"retry","after":"5s","error":"busy""#,
-            Outcome::retry_after(seconds(5), "busy"),
+            Outcome::Failed(Failure::retry_after(seconds(5), "busy")),
         ),
         (
             r#""outcome":"dead-letter""#,
-            Outcome::DeadLetter(DEFAULT_ERROR_TEXT.into()),
+            Outcome::Failed(Failure::dead_letter(DEFAULT_ERROR_TEXT)),
         ),
         (
             r#""outcome":"dead-letter","error":"no order""#,
-            Outcome::DeadLetter("no order".into()),
+            Outcome::Failed(Failure::dead_letter("no order")),
         ),
         (
             r#""outcome":"stop","error":"no key""#,
-            Outcome::Stop("no key".into()),
+            Outcome::Failed(Failure::stop("no key")),
         ),
     ] {
         assert_eq!(parse_fields(fields), Ok(expected), "{fields}");
