@@ -10,6 +10,7 @@ use crate::api::outcome::{BatchOutcome, Outcome};
     message = "a handler can't return `{Self}`",
     label = "must return `()`, an `Outcome`, outputs, or a `Result` of these",
     note = "if the handler is async, pass it to `async_handler`, and let it take the `Record` by value",
+    note = "an error must convert into `keyway::Failure` and have `Display`: implement `std::error::Error` for it, and write `Box<dyn Error + Send + Sync>` for `Box<dyn Error>`",
     note = "the documentation of `keyway::Outcome` lists the return types"
 )]
 pub trait HandlerResult: Into<Outcome> {}
@@ -22,6 +23,7 @@ impl<T: Into<Outcome>> HandlerResult for T {}
     message = "a batch handler can't return `{Self}`",
     label = "must return `()`, an `Outcome`, a `Vec` with one result for each record, or a `Result` of these",
     note = "if the handler is async, pass it to `async_batch_handler`",
+    note = "an error must convert into `keyway::Failure` and have `Display`: implement `std::error::Error` for it, and write `Box<dyn Error + Send + Sync>` for `Box<dyn Error>`",
     note = "the documentation of `keyway::BatchOutcome` lists the return types"
 )]
 pub trait BatchHandlerResult: Into<BatchOutcome> {}

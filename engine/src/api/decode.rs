@@ -10,7 +10,7 @@
 //! }));
 //! ```
 //!
-//! A record that can't be decoded is not retried, since it would fail again. It fails as with [`Failure::give_up`](crate::Failure::give_up),
+//! A record that can't be decoded is not retried, since it would fail again. It fails as with [`Failure::give_up`],
 //! with the codec's error. The route's [`Retry`](crate::Retry) decides what follows:
 //!
 //! | [`Retry::then`](crate::Retry::then) | the record |
@@ -23,7 +23,7 @@
 //! A codec that depends on a service returns [`Reason::unavailable`] while that is down. The record then waits, and
 //! uses no attempt.
 //!
-//! Handlers that return a [`Failure`](crate::Failure) can call codecs themselves, with the same effect: use
+//! Handlers can call codecs themselves, with the same effect: use
 //! [`Record::value_as`], [`Record::key_as`] and, with the feature `json`, `Record::json`.
 //!
 //! The error is written to the log, passed to the [`Observer`](crate::Observer) and stored in the dead letter, so the
@@ -42,14 +42,13 @@
 
 mod encode;
 
-use std::cell::Cell;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 
 pub use self::encode::Encode;
 use crate::api::bounds::HandlerResult;
-use crate::api::last_formatted;
+use crate::api::failure::{Failure, FailureSource};
 use crate::api::outcome::{Outcome, Reason};
 use crate::api::record::Record;
 use crate::base::panics;
@@ -219,61 +218,26 @@ impl<T: serde::de::DeserializeOwned + 'static> Decode for Json<T> {
     }
 }
 
-/// A key or value failed to decode. In a handler that returns a [`Failure`](crate::Failure), `?` makes this a permanent
-/// failure ([`Failure::give_up`](crate::Failure::give_up)), even if another error wraps it. If the codec returned [`Reason::unavailable`], it is
-/// [`Failure::unavailable`](crate::Failure::unavailable).
+/// A key or value failed to decode. In a handler, this is a permanent failure ([`Failure::give_up`]), or
+/// [`Failure::unavailable`] if the codec returned [`Reason::unavailable`].
 ///
-/// The same holds for any error type whose `Display` ends by formatting this error: a boxed error, `anyhow::Error` with
-/// or without context, or a variant with `#[error(transparent)]`. To retry the record instead, convert the error to a
-/// `String`.
+/// The same holds for any error that has this one in its source chain: a boxed error, `anyhow::Error` with or without
+/// context, or a variant with `#[from]`, `#[source]` or `#[error(transparent)]`. To retry the record instead, convert the
+/// error to a `String`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the {part} can't be decoded: {cause}")]
 #[doc(alias = "DecodeError")]
 pub struct Undecodable {
     part: Part,
     #[source]
-    cause: CodecError,
-}
-
-/// The codec's error. It is a separate type, and the `source` of [`Undecodable`], because only an error's sources can
-/// be downcast inside an `anyhow::Error`.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-struct CodecError(Reason);
-
-thread_local! {
-    /// The reason of the [`CodecError`] that this thread formatted last, for [`Undecodable::detect`].
-    static LAST_FORMATTED_ERROR: Cell<Option<Reason>> = const { Cell::new(None) };
-}
-
-impl fmt::Display for CodecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        last_formatted::replace(&LAST_FORMATTED_ERROR, Some(self.0.clone()));
-        self.0.fmt(f)
-    }
-}
-
-impl Undecodable {
-    /// Returns the text of an error, and whether its root cause is an `Undecodable`.
-    ///
-    /// A handler's error only implements `Display`, so it can't be downcast, and a stricter bound would break callers.
-    /// But formatting an error also formats the errors that it wraps. The root cause is an `Undecodable` if a
-    /// [`CodecError`] is formatted during this call, which look-alike text can't fake, and its message ends the text.
-    pub(crate) fn detect(error: impl fmt::Display) -> (Reason, bool) {
-        let (text, cause) = last_formatted::during(&LAST_FORMATTED_ERROR, || Reason::of(&error));
-        let is_root = cause.is_some_and(|cause| text.as_str().ends_with(cause.as_str()));
-        (text, is_root)
-    }
-
-    /// Returns true if `cause`, an error in a source chain, is the source of an `Undecodable`.
-    pub(crate) fn is_codec_error(cause: &(dyn std::error::Error + 'static)) -> bool {
-        cause.is::<CodecError>()
-    }
+    cause: FailureSource,
 }
 
 /// Keeps [`Reason::is_unavailable`].
 impl From<Undecodable> for Reason {
     fn from(Undecodable { part, cause }: Undecodable) -> Self {
-        cause.0.context(format_args!("the {part} can't be decoded"))
+        let reason = cause.0.reason().clone();
+        reason.context(format_args!("the {part} can't be decoded"))
     }
 }
 
@@ -435,8 +399,9 @@ fn decode_part<C: Decode>(
         Ok(Err(reason)) => reason,
         Err(panic) => format!("its codec panicked: {panic}").into(),
     };
-    Err(Undecodable {
-        part,
-        cause: CodecError(cause),
-    })
+    let cause = FailureSource(match cause.is_unavailable() {
+        true => Failure::unavailable(cause),
+        false => Failure::give_up(cause),
+    });
+    Err(Undecodable { part, cause })
 }

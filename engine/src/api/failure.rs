@@ -1,6 +1,5 @@
 //! The error type for handlers that use `?`: an error plus the action to take.
 
-use std::cell::Cell;
 use std::error::Error;
 use std::fmt::{self, Display};
 use std::time::Duration;
@@ -8,8 +7,7 @@ use std::time::Duration;
 use keyway_core::internal::Symptom;
 
 use self::FailureAction as Action;
-use crate::api::decode::Undecodable;
-use crate::api::last_formatted;
+use crate::api::displayed::{Displayed, Mark};
 use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 
 /// The delay after a conflict of a database transaction. The other transaction has committed, so a retry can succeed at once,
@@ -25,6 +23,9 @@ const TRANSIENT_STATUSES: [u16; 7] = [401, 403, 404, 405, 408, 409, 425];
 
 /// The max delay that an HTTP server can request.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
+/// Follows the text of an error that displays a decode error or a boxed failure, but doesn't have it as a source.
+const NO_SOURCE_HINT: &str = " (retried, since an outer error hides this one: make it that error's `#[source]`, or return a `Failure`)";
 
 /// A handler's error, plus the action to take. `?` converts any error into one. The attempt has then failed, and the
 /// reason is the error's text with its source chain (`can't reach the bank: connection refused`).
@@ -42,7 +43,8 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 /// | [`Failure::stop`] | the engine stops |
 /// | `?` after [`Record::value_as`](crate::Record::value_as), `key_as` or `json` | as [`Failure::give_up`] |
 ///
-/// Decoding errors are permanent, so they are not retried, unless the codec returns [`Reason::unavailable`].
+/// Decoding errors are permanent, so they are not retried, unless the codec returns [`Reason::unavailable`]. They are found
+/// anywhere in an error's source chain, and so is a [boxed failure](Failure::into_boxed).
 ///
 /// ```
 /// use std::time::Duration;
@@ -72,10 +74,10 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 ///
 /// If one of your errors always needs the same action, define the mapping once. Give it a method, as in
 /// `.map_err(BankError::failure)?`. For a type that does not implement `std::error::Error`, write an `impl
-/// From<BankError> for Failure`, which `?` uses. An `impl From<BankError> for Outcome` is not used for an `Err`.
+/// From<BankError> for Failure`, which `?` uses, and so does a handler that returns the error.
 ///
-/// `Failure` implements neither `std::error::Error` nor `Display`: if it did, `?` could not convert every error into it. Its
-/// text is [`Failure::reason`], and [`Failure::into_boxed`] makes it a standard error.
+/// `Failure` implements neither `std::error::Error` nor `Display`: with the first, `?` could not convert every error into it,
+/// and with the second, `anyhow!(failure)` would compile and lose the action. Its text is [`Failure::reason`], and [`Failure::into_boxed`] makes it a standard error.
 /// To trace a function that returns one, use `#[instrument(skip_all, err(Debug))]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
@@ -237,8 +239,7 @@ impl Failure {
     }
 
     /// Wraps this in a standard error, for middleware that needs one, such as tower's `timeout`. Converting that error, or one
-    /// that has it as a source, back into a `Failure` restores the action. So does a handler that returns it, also within an
-    /// `anyhow::Error`.
+    /// that has it as a source, back into a `Failure` restores the action. So does a handler that returns either.
     ///
     /// ```
     /// use keyway::Failure;
@@ -248,7 +249,7 @@ impl Failure {
     /// ```
     #[doc(alias = "BoxError")]
     pub fn into_boxed(self) -> Box<dyn Error + Send + Sync> {
-        Box::new(BoxedFailure(self))
+        Box::new(BoxedFailure(FailureSource(self)))
     }
 
     /// The error's text, with its source chain.
@@ -274,37 +275,31 @@ impl Failure {
         &mut self.reason
     }
 
-    /// Converts a handler's error that only implements `Display`.
-    pub(crate) fn of_display(error: impl Display) -> Self {
-        let ((reason, is_undecodable), boxed) =
-            last_formatted::during(&LAST_FORMATTED, || Undecodable::detect(error));
-        match boxed.filter(|inner| inner.is_root_of(&reason)) {
-            Some(inner) => inner.with_text(reason),
-            None => Self::classified(reason, is_undecodable),
+    /// Converts an error that a handler has returned. Its text is what it displays, since a hidden source may quote the record.
+    pub(crate) fn returned(error: impl Into<Failure> + Display) -> Self {
+        let displayed = Displayed::of(format_args!("{error:#}"));
+        let failure = error.into();
+        // `anyhow` displays all sources, even those that repeat a text.
+        if displayed.text.starts_with(failure.reason.as_str()) {
+            return failure;
         }
-    }
-
-    fn is_root_of(&self, text: &Reason) -> bool {
-        text.as_str().ends_with(self.reason.as_str())
+        failure.with_text(displayed)
     }
 
     /// Returns this failure with the text of an error that has wrapped it.
-    fn with_text(&self, mut reason: Reason) -> Self {
-        (reason.kind, reason.symptom) = (self.reason.kind, self.reason.symptom);
+    fn with_text(self, mut wrapper: Displayed) -> Self {
+        if wrapper.ends_with_action && !self.has_own_action() {
+            wrapper.text.push_str(NO_SOURCE_HINT);
+        }
         Self {
-            reason,
-            action: self.action,
+            reason: self.reason.with_text(wrapper.text),
+            ..self
         }
     }
 
-    /// Chooses the action for an error. `is_undecodable` is true if a codec's error is at its root.
-    fn classified(reason: Reason, is_undecodable: bool) -> Self {
-        let action = match is_undecodable {
-            _ if reason.is_unavailable() => Action::Unavailable,
-            true => Action::GiveUp,
-            false => Action::Retry(None),
-        };
-        Self { reason, action }
+    /// Returns true if this failure means more than any other error.
+    fn has_own_action(&self) -> bool {
+        self.action != Action::Retry(None) || self.reason.symptom.is_some()
     }
 
     /// Returns the failure of each record of a batch that is split to isolate its bad record.
@@ -337,48 +332,54 @@ impl Failure {
 }
 
 /// A [`Failure`] on its way through code that expects a standard error.
-#[derive(Debug)]
-struct BoxedFailure(Failure);
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct BoxedFailure(#[source] FailureSource);
 
-thread_local! {
-    /// The [`BoxedFailure`] that this thread formatted last. One can't be downcast within an `anyhow::Error`, or within a
-    /// handler's error that only implements `Display`, but formatting those formats it too.
-    static LAST_FORMATTED: Cell<Option<Failure>> = const { Cell::new(None) };
-}
+/// The root cause of a [`BoxedFailure`] and of an [`Undecodable`](crate::decode::Undecodable). They have it as their source, since
+/// `anyhow`, `io::Error` and `#[error(transparent)]` hide the error that they wrap, and expose only its sources.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) struct FailureSource(pub(super) Failure);
 
-/// Returns the boxed failure with which an error's text ends.
-fn unbox(error: impl Display) -> Option<Failure> {
-    let (text, boxed) = last_formatted::during(&LAST_FORMATTED, || Reason::of(error));
-    boxed.filter(|inner| inner.is_root_of(&text))
-}
-
-impl Display for BoxedFailure {
+impl Display for FailureSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        last_formatted::replace(&LAST_FORMATTED, Some(self.0.clone()));
-        f.write_str(self.0.reason.as_str())
+        self.0.reason.fmt(f)?;
+        if self.0.has_own_action() {
+            f.write_str(Mark::Action.as_str())?;
+        }
+        Ok(())
     }
 }
-
-impl Error for BoxedFailure {}
 
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error: Box<dyn Error + Send + Sync> = error.into();
-        let reason = Reason::from_formatting(|| format_with_sources(&*error));
-        if let Some(inner) = source_chain(&*error).last().and_then(unbox) {
-            return inner.with_text(reason);
-        }
-        Self::classified(
-            reason,
-            source_chain(&*error).any(Undecodable::is_codec_error),
-        )
+        let displayed = display_with_sources(&*error);
+        let wrapped = source_chain(&*error).find_map(|cause| cause.downcast_ref());
+        // An outer error that reports an outage, such as that of a fallback codec, outranks a decode error.
+        let is_outranked = |inner: &Failure| {
+            displayed.is_unavailable
+                && inner.action == Action::GiveUp
+                && !inner.reason.is_unavailable()
+        };
+        let failure = match wrapped {
+            Some(FailureSource(inner)) if !is_outranked(inner) => inner.clone(),
+            // The text follows.
+            _ if displayed.is_unavailable => Reason::unavailable("").into(),
+            _ => Reason::from("").into(),
+        };
+        failure.with_text(displayed)
     }
 }
 
 /// Converts an error message, such as a codec's, into a retryable failure.
 impl From<Reason> for Failure {
     fn from(reason: Reason) -> Self {
-        Self::classified(reason, false)
+        let action = match reason.is_unavailable() {
+            true => Action::Unavailable,
+            false => Action::Retry(None),
+        };
+        Self { reason, action }
     }
 }
 
@@ -429,17 +430,19 @@ fn source_chain<'e>(
 
 /// Formats an error and its sources as `a: b: c`. Many errors repeat their source's text in their own; such text
 /// appears only once.
-fn format_with_sources(error: &(dyn Error + 'static)) -> String {
-    let mut text = String::new();
-    for cause in source_chain(error).map(ToString::to_string) {
-        if text.is_empty() {
-            text = cause;
-        } else if !text.contains(&cause) {
-            text.push_str(": ");
-            text.push_str(&cause);
+fn display_with_sources(error: &(dyn Error + 'static)) -> Displayed {
+    let mut all = Displayed::default();
+    for cause in source_chain(error).map(Displayed::of) {
+        if all.text.is_empty() {
+            all.text = cause.text;
+        } else if !all.text.contains(&cause.text) {
+            all.text.push_str(": ");
+            all.text.push_str(&cause.text);
         }
+        all.is_unavailable |= cause.is_unavailable;
+        all.ends_with_action = cause.ends_with_action;
     }
-    text
+    all
 }
 
 #[cfg(test)]
@@ -493,7 +496,7 @@ mod tests {
         ];
         for new in constructors {
             let wrapped = || anyhow::anyhow!(new("declined").into_boxed());
-            for convert in [Failure::from, Failure::of_display] {
+            for convert in [Failure::from, Failure::returned] {
                 assert_eq!(convert(wrapped()), new("declined"));
                 assert_eq!(
                     convert(wrapped().context("can't charge")),

@@ -1,7 +1,6 @@
 //! The outcome that a handler returns for a record or a batch, and what converts into one.
 
 use std::any::Any;
-use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use keyway_core::internal::Symptom;
 use keyway_rider::Update;
 
 use crate::api::decode::Undecodable;
+use crate::api::displayed::{Displayed, Mark};
 use crate::api::failure::Failure;
 use crate::api::output::Output;
 use crate::base::panics::panic_text;
@@ -25,11 +25,6 @@ pub struct Reason {
     pub(crate) symptom: Option<Symptom>,
 }
 
-thread_local! {
-    /// True if this thread has formatted an unavailable [`Reason`] within the current [`Reason::from_formatting`].
-    static HAS_FORMATTED_UNAVAILABLE: Cell<bool> = const { Cell::new(false) };
-}
-
 impl Reason {
     /// The text of the reason.
     pub fn as_str(&self) -> &str {
@@ -39,18 +34,17 @@ impl Reason {
     /// Formats an error in the alternate form (`{:#}`), in which `anyhow` includes the source chain. The result
     /// [is unavailable](Reason::is_unavailable) if the error is such a reason, or displays one.
     pub fn of(error: impl fmt::Display) -> Self {
-        Self::from_formatting(|| format!("{error:#}"))
+        let error = Displayed::of(format_args!("{error:#}"));
+        Self {
+            is_unavailable: error.is_unavailable,
+            ..error.text.into()
+        }
     }
 
-    /// Returns the text that `format` makes of an error. An error that only implements `Display` can't be downcast, but
-    /// formatting it also formats the reason that it wraps.
-    pub(crate) fn from_formatting(format: impl FnOnce() -> String) -> Self {
-        let outer = HAS_FORMATTED_UNAVAILABLE.replace(false);
-        let text = format();
-        let is_unavailable = HAS_FORMATTED_UNAVAILABLE.replace(outer);
+    pub(super) fn with_text(self, text: String) -> Self {
         Self {
-            is_unavailable,
-            ..text.into()
+            text: text.into(),
+            ..self
         }
     }
 
@@ -124,7 +118,7 @@ impl From<Reason> for String {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_unavailable {
-            HAS_FORMATTED_UNAVAILABLE.set(true);
+            f.write_str(Mark::Unavailable.as_str())?;
         }
         f.write_str(&self.text)
     }
@@ -147,7 +141,9 @@ impl fmt::Debug for Reason {
 /// | an `Option<Output>` | the same, or [`Outcome::Done`] for `None`: a filter |
 /// | `Ok(..)` of one of these, or of an `Outcome` | the same as without the `Ok` |
 /// | a [`Failure`], or `Err` of one | [`Outcome::Failed`], with the failure's action |
-/// | `Err(error)` of any type with `Display` | [`Outcome::Failed`], with the error's text. It is retried, unless it wraps a [decode error](crate::decode::Undecodable) or a [boxed failure](Failure::into_boxed) |
+/// | `Err(error)` of any type that converts into a [`Failure`] and has `Display` | [`Outcome::Failed`], with the action of that failure |
+///
+/// The reason of such an error is what it displays, so sources that it hides stay out of the log.
 ///
 /// Where errors mean different things, choose a [`Failure`] for each:
 ///
@@ -236,7 +232,7 @@ impl Outcome {
 
 impl From<Undecodable> for Outcome {
     fn from(undecodable: Undecodable) -> Self {
-        Failure::of_display(undecodable).into()
+        Failure::from(undecodable).into()
     }
 }
 
@@ -265,36 +261,9 @@ impl From<()> for Outcome {
     }
 }
 
-impl<E: fmt::Display> From<Result<(), E>> for Outcome {
-    fn from(result: Result<(), E>) -> Self {
-        match result {
-            Ok(()) => Outcome::Done,
-            Err(error) => Failure::of_display(error).into(),
-        }
-    }
-}
-
-impl<E: fmt::Display> From<Result<Output, E>> for Outcome {
-    fn from(result: Result<Output, E>) -> Self {
-        result.map(Outcome::from).into()
-    }
-}
-
-impl<E: fmt::Display> From<Result<Option<Output>, E>> for Outcome {
-    fn from(result: Result<Option<Output>, E>) -> Self {
-        result.map(Outcome::from).into()
-    }
-}
-
-impl<E: fmt::Display> From<Result<Vec<Output>, E>> for Outcome {
-    fn from(result: Result<Vec<Output>, E>) -> Self {
-        result.map(Outcome::from).into()
-    }
-}
-
-impl<E: fmt::Display> From<Result<Outcome, E>> for Outcome {
-    fn from(result: Result<Outcome, E>) -> Self {
-        result.unwrap_or_else(|error| Failure::of_display(error).into())
+impl<T: Into<Outcome>, E: Into<Failure> + fmt::Display> From<Result<T, E>> for Outcome {
+    fn from(result: Result<T, E>) -> Self {
+        result.map_or_else(|error| Failure::returned(error).into(), T::into)
     }
 }
 
@@ -309,7 +278,7 @@ impl<E: fmt::Display> From<Result<Outcome, E>> for Outcome {
 /// | any other [`Outcome`] | the same for all records |
 /// | a `Vec<Outcome>`, a `Vec<Result<(), Failure>>` | one for each record, in the order of the records |
 /// | `Ok(..)` of one of these | the same as without the `Ok` |
-/// | `Err(error)` of any type with `Display` | the batch failed as a whole |
+/// | `Err(error)` of any other [error type](Outcome) | the same as for the `Failure` that it converts into |
 ///
 /// When a batch fails as a whole, it is split and retried until the bad record is isolated. The same follows a panic,
 /// or a `Vec` that does not have one outcome per record.
@@ -386,33 +355,9 @@ impl From<Vec<Result<(), Failure>>> for BatchOutcome {
     }
 }
 
-impl<E: fmt::Display> From<Result<Vec<Result<(), Failure>>, E>> for BatchOutcome {
-    fn from(result: Result<Vec<Result<(), Failure>>, E>) -> Self {
-        result.map_or_else(|error| Failure::of_display(error).into(), Self::from)
-    }
-}
-
-impl<E: fmt::Display> From<Result<(), E>> for BatchOutcome {
-    fn from(result: Result<(), E>) -> Self {
-        result.map(|()| Outcome::Done).into()
-    }
-}
-
-impl<E: fmt::Display> From<Result<Outcome, E>> for BatchOutcome {
-    fn from(result: Result<Outcome, E>) -> Self {
-        match result {
-            Ok(outcome) => outcome.into(),
-            Err(error) => Failure::of_display(error).into(),
-        }
-    }
-}
-
-impl<E: fmt::Display> From<Result<Vec<Outcome>, E>> for BatchOutcome {
-    fn from(result: Result<Vec<Outcome>, E>) -> Self {
-        match result {
-            Ok(outcomes) => outcomes.into(),
-            Err(error) => Failure::of_display(error).into(),
-        }
+impl<T: Into<BatchOutcome>, E: Into<Failure> + fmt::Display> From<Result<T, E>> for BatchOutcome {
+    fn from(result: Result<T, E>) -> Self {
+        result.map_or_else(|error| Failure::returned(error).into(), T::into)
     }
 }
 

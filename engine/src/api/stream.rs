@@ -22,6 +22,7 @@ use futures_core::Stream;
 use tokio::sync::{Notify, oneshot};
 
 pub(crate) use self::ticket::{AbandonedLane, LaneChannel, StreamAck, Ticket, TicketId};
+use crate::api::bounds::HandlerResult;
 use crate::api::failure::Failure;
 use crate::api::outcome::Outcome;
 use crate::api::record::Record;
@@ -180,7 +181,7 @@ impl Ack {
     }
 
     /// Ends the attempt with anything that a handler may return, such as a `Result` or an [`Output`](crate::Output).
-    pub fn finish(mut self, outcome: impl Into<Outcome>) {
+    pub fn finish(mut self, outcome: impl HandlerResult) {
         self.send(outcome.into());
     }
 

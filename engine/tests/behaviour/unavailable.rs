@@ -23,7 +23,7 @@ impl std::error::Error for Wrapped {}
 
 type Service = Arc<dyn Fn() -> Result<(), Reason> + Send + Sync>;
 
-const HANDLERS: [fn(Builder, Service) -> Builder; 12] = [
+const HANDLERS: [fn(Builder, Service) -> Builder; 13] = [
     |builder, call| builder.handler(decode::value(move |_: &[u8]| call(), |_: &Record, ()| ())),
     |builder, call| {
         builder.handler(move |record: &Record| {
@@ -49,6 +49,12 @@ const HANDLERS: [fn(Builder, Service) -> Builder; 12] = [
         builder.handler(move |record: &Record| {
             let call = Arc::clone(&call);
             record.value_as(move |_: &[u8]| call()).context("no order")
+        })
+    },
+    |builder, call| {
+        builder.handler(move |record: &Record| {
+            let first_codec = record.value_as(|_: &[u8]| Err::<(), _>("no JSON"));
+            call().or_else(|fallback| first_codec.context(fallback))
         })
     },
     |builder, call| builder.batch_handler(move |_: Vec<Record>| call()),

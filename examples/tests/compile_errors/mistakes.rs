@@ -22,6 +22,10 @@ fn main() {
     let _ = Route::batch_handler(batch);
     // error: a handler can't return `bool`
     let _ = Route::handler(|_| true);
+    // error: write `Box<dyn Error + Send + Sync>` for `Box<dyn Error>`
+    let _ = Route::handler(|_| Ok::<(), Box<dyn std::error::Error>>(()));
+    // error: a handler can't return `Result<(), u16>`
+    let _ = Route::handler(|_| Err::<(), u16>(503));
     // error: a stage's logic can't be async
     let _ = Stage::named("s").on(TOPIC, logic);
     // error: wrap the next state in `Step::to(state)`

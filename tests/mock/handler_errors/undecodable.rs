@@ -12,7 +12,7 @@ fn parse(record: &Record) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn parse_boxed(record: &Record) -> Result<(), Box<dyn Error>> {
+fn parse_boxed(record: &Record) -> Result<(), Box<dyn Error + Send + Sync>> {
     let _: u8 = record.json()?;
     Ok(())
 }
