@@ -3,7 +3,7 @@
 //! Every operation is a call of one SQL function, from text to text. That keeps adapters short, and a pooler that confuses
 //! prepared statements can't take one of ours for another.
 
-use keyway::for_receipts::{CONFLICT_DELAY, postpone};
+use keyway::for_receipts::conflict;
 use keyway::{Failure, FailureAction};
 
 const STATEMENT: &str = "SELECT keyway_receipts($1)";
@@ -47,7 +47,7 @@ pub(crate) async fn call(
     let result = executor.query(STATEMENT, &arguments).await;
     result.map_err(|failure| match failure.action() {
         // This statement conflicts with the pruner, so a smaller batch would not help.
-        FailureAction::Postpone { delay, .. } => postpone(delay, false, failure),
+        FailureAction::Conflict { .. } => conflict(false, failure),
         // A backup from before the upgrade was restored.
         _ if failure.reason().as_str().contains(CASE_NOT_FOUND) => Failure::unavailable(OLD_SCHEMA),
         _ => failure,
@@ -81,7 +81,7 @@ pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
             "run keyway_receipts::SCHEMA, and check the search_path",
         )),
         (_, "20000") => hint(CASE_NOT_FOUND).into(),
-        (_, "40001") => postpone(CONFLICT_DELAY, true, failure),
+        (_, "40001") => conflict(true, failure),
         (_, READ_ONLY) => Failure::unavailable(failure),
         (Some("22" | "23"), _) => Failure::give_up(format!("rejected with SQLSTATE {sqlstate}")),
         (Some("08"), _)

@@ -27,6 +27,8 @@ pub enum Pushback {
     Overloaded,
     /// The handler wants the record later.
     Postponed,
+    /// The handler's database transaction has conflicted with another. It is scheduled like a postponement.
+    Conflict,
     /// Something that the handler needs is down. The record is late, so it counts as time lag.
     Unavailable,
 }

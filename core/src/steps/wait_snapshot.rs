@@ -211,7 +211,7 @@ impl<P> WaitScanner<'_, P> {
         match lane.front_pushback() {
             Some(Pushback::Overloaded) => Some(WaitReason::Overload),
             Some(Pushback::Unavailable) => Some(WaitReason::Dependency),
-            Some(Pushback::Postponed) | None => {
+            Some(Pushback::Postponed | Pushback::Conflict) | None => {
                 partition.first_failure(lane).map(|_| WaitReason::Retry)
             }
         }

@@ -12,10 +12,7 @@ use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 
 /// The delay after a conflict of a database transaction. The other transaction has committed, so a retry can succeed at once,
 /// but the delay limits the work wasted on a contended row.
-///
-/// Released programs see a conflict as [`Outcome::Postpone`], which has only a delay. The odd nanosecond tells it from a
-/// handler's own postponement.
-pub const CONFLICT_DELAY: Duration = Duration::from_nanos(100_000_001);
+pub(crate) const CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
 /// The 4xx statuses that the record does not cause. An ingress responds 404 during a deployment, a gateway 401 while a token is
 /// rotated, and a server 409 while it still processes the first request with the same idempotency key.
@@ -95,11 +92,10 @@ pub enum FailureAction {
     Overloaded(Option<Duration>),
     /// [`Failure::unavailable`].
     Unavailable,
-    /// A conflict of a database transaction, as `keyway-receipts` reports it. The record is postponed.
+    /// A conflict of a database transaction, as `keyway-receipts` reports it. The record runs again after 100 ms, and
+    /// uses no attempt.
     #[non_exhaustive]
-    Postpone {
-        /// The delay before the record runs again.
-        delay: Duration,
+    Conflict {
         /// True if one record of a batch may have caused it.
         splits_batch: bool,
     },
@@ -307,18 +303,15 @@ impl Failure {
         let delay = match self.action {
             Action::Retry(delay) | Action::Overloaded(delay) => delay,
             Action::Unavailable => None,
-            Action::Postpone { delay, .. } => Some(delay),
+            Action::Conflict { .. } => Some(CONFLICT_DELAY),
             // The failure is permanent, so the other records need not wait for a backoff.
             Action::GiveUp | Action::DeadLetter | Action::Stop => Some(Duration::ZERO),
         };
         self.with_action(Action::Retry(delay))
     }
 
-    pub(crate) fn postponed(self, delay: Duration, splits_batch: bool) -> Self {
-        self.with_action(Action::Postpone {
-            delay,
-            splits_batch,
-        })
+    pub(crate) fn into_conflict(self, splits_batch: bool) -> Self {
+        self.with_action(Action::Conflict { splits_batch })
     }
 
     fn with_symptom(mut self, symptom: Symptom) -> Self {
@@ -401,11 +394,10 @@ impl From<Failure> for BatchOutcome {
             Action::Stop
             | Action::Overloaded(_)
             | Action::Unavailable
-            | Action::Postpone {
+            | Action::Conflict {
                 splits_batch: false,
-                ..
             } => BatchOutcome::All(failure.into()),
-            Action::Retry(_) | Action::GiveUp | Action::DeadLetter | Action::Postpone { .. } => {
+            Action::Retry(_) | Action::GiveUp | Action::DeadLetter | Action::Conflict { .. } => {
                 BatchOutcome::Failed(failure)
             }
         }

@@ -1,12 +1,10 @@
 //! What `keyway-receipts` needs of the engine beyond its public API. Not under semver.
 
 use std::ops::Range;
-use std::time::Duration;
 
 pub use keyway_rider::descriptor::fingerprint;
 pub use keyway_rider::pruned::PrunedRange;
 
-pub use crate::api::failure::CONFLICT_DELAY;
 use crate::api::failure::Failure;
 pub use crate::api::origin::Replay;
 use crate::api::origin::{REPLAY_HEADER, is_replay_header};
@@ -66,10 +64,10 @@ pub fn report_trouble(engine: &Engine, kind: TroubleKind, source: usize, error: 
     engine.shared_status.report_trouble((kind, source), error);
 }
 
-/// Makes a failure [postpone](crate::Outcome::Postpone) its record, which uses no attempt. With [`CONFLICT_DELAY`], a record
-/// that keeps doing so shows as stuck. With `splits_batch`, one record may have caused it, so a batch of several fails and is split.
-pub fn postpone(delay: Duration, splits_batch: bool, failure: Failure) -> Failure {
-    failure.postponed(delay, splits_batch)
+/// Makes a failure a conflict, which uses no attempt. A record that keeps conflicting shows as stuck. With `splits_batch`, one
+/// record may have caused it, so a batch of several fails and is split.
+pub fn conflict(splits_batch: bool, failure: Failure) -> Failure {
+    failure.into_conflict(splits_batch)
 }
 
 /// An output as it is sent.

@@ -9,7 +9,7 @@ use keyway_rider::Update;
 
 use crate::api::context::Shared;
 use crate::api::errors::build::MAX_DURATION;
-use crate::api::failure::{Failure, FailureAction as Action};
+use crate::api::failure::{CONFLICT_DELAY, Failure, FailureAction as Action};
 use crate::api::observer::Observer;
 use crate::api::outcome::{Outcome, Reason};
 use crate::api::output::{self, Output, PackedOutputs, STAGED_RECORD_BYTES};
@@ -87,7 +87,7 @@ impl AttemptResult {
         match &self.outcome {
             Outcome::Postpone(_) => POSTPONED,
             Outcome::Failed(failure) => match failure.action() {
-                Action::Postpone { .. } => POSTPONED,
+                Action::Conflict { .. } => POSTPONED,
                 _ => failure.reason().as_str(),
             },
             Outcome::NotTaken => "the stream returned the record unprocessed",
@@ -162,7 +162,7 @@ impl AttemptResult {
                     ErrorKind::TimedOut => "timed_out",
                     ErrorKind::Panicked => "panicked",
                 },
-                Action::Postpone { .. } => return,
+                Action::Conflict { .. } => return,
                 Action::Overloaded(_) => "overloaded",
                 Action::Unavailable => "unavailable",
                 Action::GiveUp => "given_up",
@@ -291,7 +291,7 @@ fn log_failure(failure: &Failure, record: &Record) {
                 "a dependency is unavailable: records wait for it, and use no attempts"
             );
         }
-        Action::Postpone { .. } => {}
+        Action::Conflict { .. } => {}
         Action::Stop => tracing::error!(
             topic = record.topic(),
             partition = %format_args!("{}-{}", record.topic(), record.partition()),
@@ -313,7 +313,7 @@ fn cause_of(failure: &Failure) -> FailureCause {
         }
         Action::Overloaded(_) => FailureCause::Pushback(Pushback::Overloaded),
         Action::Unavailable => FailureCause::Pushback(Pushback::Unavailable),
-        Action::Postpone { .. } => FailureCause::Pushback(Pushback::Postponed),
+        Action::Conflict { .. } => FailureCause::Pushback(Pushback::Conflict),
         Action::GiveUp | Action::DeadLetter | Action::Stop => FailureCause::Unknown,
     }
 }
@@ -328,7 +328,7 @@ fn failure_verdict(payload: Message, failure: &Failure, shared: &Shared) -> Verd
             payload.with_failure(reason.as_str(), ErrorKind::Failed, shared),
             Some(UNAVAILABLE_BACKOFF),
         ),
-        Action::Postpone { delay, .. } => retry_verdict(payload, Some(delay)),
+        Action::Conflict { .. } => retry_verdict(payload, Some(CONFLICT_DELAY)),
         Action::GiveUp => Verdict::GiveUp {
             payload: payload.with_reason(reason, shared),
         },

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use keyway::for_receipts::{CONFLICT_DELAY, postpone};
+use keyway::for_receipts::conflict;
 use keyway::{Builder, Exhausted, Failure, Outcome, Record, Retry};
 use serde_json::json;
 use tracing::field::Field;
@@ -52,8 +52,8 @@ impl Subscriber for Warnings {
     fn exit(&self, _: &span::Id) {}
 }
 
-fn conflict() -> Outcome {
-    postpone(CONFLICT_DELAY, false, Failure::from("can't serialize")).into()
+fn conflicted() -> Outcome {
+    conflict(false, Failure::from("can't serialize")).into()
 }
 
 /// Returns an engine whose records with a value conflict, until the flag is set.
@@ -64,7 +64,7 @@ fn conflicting(builder: Builder, is_async: bool) -> (TestEngine, Arc<AtomicBool>
         if flag.load(Relaxed) || record.value() == Some(b"") {
             Outcome::Done
         } else {
-            conflict()
+            conflicted()
         }
     };
     let builder = builder.retry(Retry::every(SECOND).attempts(1, Exhausted::Skip));
@@ -114,7 +114,7 @@ fn endless_conflict_is_a_stuck_key() {
 fn batch_shows_each_key_once() {
     let (warnings, _guard) = Warnings::capture();
     let builder = base_builder().batch_max(8);
-    let mut engine = engine(builder.batch_handler(|_: Vec<Record>| conflict()));
+    let mut engine = engine(builder.batch_handler(|_: Vec<Record>| conflicted()));
     feed(&mut engine, &[("ann", ""), ("ann", ""), ("bob", "")]);
     let kinds = problem_kinds(engine.advance(MINUTE + 3 * SECOND));
     assert_eq!((kinds, warnings.conflicts()), (vec!["key_fails"; 2], 2));
@@ -138,7 +138,7 @@ fn busy_row_and_postponements_are_not_stuck() {
         // The key always conflicts, but each of its records only ten times.
         |call| {
             if call % 11 < 10 {
-                conflict()
+                conflicted()
             } else {
                 Outcome::Done
             }
@@ -146,7 +146,7 @@ fn busy_row_and_postponements_are_not_stuck() {
         |_| Outcome::Postpone(Duration::from_millis(100)),
         |call| {
             if call % 100 < 99 {
-                conflict()
+                conflicted()
             } else {
                 Outcome::Postpone(SECOND)
             }

@@ -200,7 +200,7 @@ fn errors_are_classified() {
         Failure::give_up("rejected with SQLSTATE 23514 by the constraint \"credit_limit\"")
     );
     let conflict = fail("DO 'BEGIN RAISE serialization_failure; END'");
-    assert!(matches!(conflict.action(), FailureAction::Postpone { .. }));
+    assert!(matches!(conflict.action(), FailureAction::Conflict { .. }));
     for sql in ["SELECT pg_terminate_backend(pg_backend_pid())", "SELECT 1"] {
         let lost = fail(sql);
         assert_eq!(lost, Failure::connection_lost(lost.reason().as_str()));

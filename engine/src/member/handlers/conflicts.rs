@@ -11,7 +11,6 @@ use keyway_core::internal::{FailureCause, LaneSnapshot, Pushback, WorkerReport};
 use keyway_core::{Epoch, PartitionSlot, TaskRef, Timestamp, Verdict};
 use keyway_offsets::Offset;
 
-use crate::api::failure::CONFLICT_DELAY;
 use crate::api::record::Message;
 use crate::base::log_limit::{LineKind, log};
 use crate::base::runbook;
@@ -64,9 +63,8 @@ impl Conflicts {
         for result in &report.finished {
             let at = &result.at;
             match &result.verdict {
-                Verdict::Failed { payload, after }
-                    if *after == Some(CONFLICT_DELAY)
-                        && result.cause == FailureCause::Pushback(Pushback::Postponed) =>
+                Verdict::Failed { payload, .. }
+                    if result.cause == FailureCause::Pushback(Pushback::Conflict) =>
                 {
                     // In a batch, a key's later records conflict with its first.
                     if lanes.insert(at.lane) && !cx.shared.is_assignment_over(at.slot, at.epoch) {
