@@ -19,7 +19,6 @@ mod references;
 mod registry;
 mod settings;
 mod transport;
-mod uuid;
 mod wire;
 
 pub use codec::Codec;

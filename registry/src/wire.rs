@@ -11,8 +11,7 @@ use std::fmt;
 
 use keyway::decode::Part;
 use keyway::{Reason, Record};
-
-use crate::uuid;
+use uuid::Uuid;
 
 /// The header in which a serializer may put the schema id of the value, instead of in the value.
 pub const VALUE_SCHEMA_ID_HEADER: &str = "__value_schema_id";
@@ -35,7 +34,7 @@ impl fmt::Display for SchemaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Number(id) => write!(f, "{id}"),
-            Self::Guid(guid) => f.write_str(&uuid::format(guid)),
+            Self::Guid(guid) => write!(f, "{}", Uuid::from_u128(guid)),
         }
     }
 }

@@ -7,12 +7,12 @@ use serde::de::{
     self, Deserialize as _, DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, MapAccess,
     SeqAccess, VariantAccess, Visitor,
 };
+use uuid::Uuid;
 
 use super::reader::{Blocks, Invalid, Item, Reader, duration_fields};
 use super::schema::{Field, Type, TypeId};
 use super::variant::{self, Selector};
 use crate::limits::Budget;
-use crate::uuid;
 
 impl From<Invalid> for Error {
     fn from(_: Invalid) -> Self {
@@ -157,8 +157,8 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
         let kind = self.reader.branch(self.kind)?;
         match Self::new(self.reader, kind).item()? {
             (Item::Bytes(bytes), _) if matches!(kind, Type::FixedUuid(_)) => {
-                let bytes = bytes.try_into().map_err(|_| Invalid)?;
-                visitor.visit_string(uuid::format(u128::from_be_bytes(bytes)))
+                let uuid = Uuid::from_slice(bytes).map_err(|_| Invalid)?;
+                visitor.visit_string(uuid.to_string())
             }
             (Item::Bytes(bytes), _) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_borrowed_str(text),

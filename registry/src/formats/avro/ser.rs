@@ -1,12 +1,12 @@
 //! Serializes a serde type as Avro. The value is first captured whole, so that its fields may come in any order.
 
 use serde::Serialize;
+use uuid::Uuid;
 
 use super::content::Content;
 use super::schema::{DURATION_FIELDS, Field, Length, Named, Type, TypeId, Types};
 use super::variant::branch_named;
 use super::{decimal, defaults};
-use crate::uuid;
 
 /// Why a value doesn't fit. It names only fields and types of the schema.
 type Mismatch = String;
@@ -162,9 +162,9 @@ impl<'w> Writer<'w> {
                 .extend((content.integer::<i128>()? as f64).to_le_bytes()),
             (Type::String(_), _) => self.bytes(&Length::Prefixed, content.text()?.as_bytes())?,
             (Type::Bytes(length), _) => self.bytes(length, &content.bytes()?)?,
-            (Type::FixedUuid(length), _) => match content.text().and_then(uuid::parse) {
-                Some(uuid) => self.bytes(length, &uuid.to_be_bytes())?,
-                None => self.bytes(length, &content.bytes()?)?,
+            (Type::FixedUuid(length), _) => match content.text().map(Uuid::try_parse) {
+                Some(Ok(uuid)) => self.bytes(length, uuid.as_bytes())?,
+                _ => self.bytes(length, &content.bytes()?)?,
             },
             (Type::Enum(symbols), _) => {
                 let index = match content.text() {
