@@ -248,6 +248,20 @@ fn reads_windows_encodings() {
 }
 
 #[test]
+fn latin1_is_rejected_with_its_line() {
+    let file = temp_file("");
+    fs::write(&file, b"# billing\ngroup.id = 'gr\xf6\xdfe'").unwrap();
+    for option in ["--file", "--config"] {
+        let (code, shown) = run_json(keyway("config show --json").arg(option).arg(file.path()));
+        let detail = shown["error"]["detail"].as_str().unwrap();
+        assert!(
+            code == 2 && detail.contains("line 2: invalid UTF-8"),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
 fn sighup_reloads_limits_and_reports_the_rest() {
     let config = temp_file("rate = '1/s'\nconcurrency = 2");
     let mut run = ServerProcess::start(

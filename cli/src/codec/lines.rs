@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::process::ExitCode;
 
+use encoding_rs::UTF_8;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -12,10 +13,6 @@ use crate::output::exit;
 /// The max length of a line. It holds the hexadecimal digits of any record within a broker's default `socket.request.max.bytes`
 /// of 100 MiB.
 const MAX_LINE_BYTES: usize = 256 << 20;
-
-/// The UTF-8 byte order mark, which editors on Windows put at the start of a file. Concatenated files have it on later
-/// lines too.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Responds on stdout to each request on stdin, until EOF.
 pub(super) fn serve<Q: DeserializeOwned, A: Serialize>(
@@ -64,17 +61,18 @@ fn respond_to_lines<Q: DeserializeOwned, A: Serialize>(
 }
 
 fn request<Q: DeserializeOwned>(line: &[u8]) -> Result<Q, CodecError> {
-    let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
-    if line.contains(&0) {
+    // Concatenated files have a byte order mark on later lines too.
+    let (line, is_malformed) = UTF_8.decode_with_bom_removal(line);
+    if is_malformed || line.contains('\0') {
         return Err(CodecError::bad_input(
-            "the line has NUL bytes, as in UTF-16: send it as UTF-8",
+            "the line is not UTF-8 text: convert UTF-16 and other encodings first",
         ));
     }
     // Serde would accept an array for a struct, but the contract allows objects only.
-    if line.trim_ascii_start().first() != Some(&b'{') {
+    if !line.trim_ascii_start().starts_with('{') {
         return Err(CodecError::bad_input("the line is not a JSON object"));
     }
-    serde_json::from_slice(line).map_err(CodecError::bad_input)
+    serde_json::from_str(&line).map_err(CodecError::bad_input)
 }
 
 #[cfg(test)]
@@ -150,7 +148,7 @@ mod tests {
             let response = &responses(format!("{line}\n").as_bytes())[0];
             assert!(response.contains("\"bad_input\""), "{line}: {response}");
         }
-        assert!(responses(b"{\"n\":\"\xff\"}\n")[0].contains("bad_input"));
+        assert!(responses(b"{\"n\":\"\xff\"}\n")[0].contains("not UTF-8"));
         assert!(responses(b"").is_empty());
     }
 }

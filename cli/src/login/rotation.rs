@@ -205,8 +205,8 @@ mod tests {
         let files = [credential_file(PASSWORD, &file, "first")];
         let mut rotation = Rotation::of(&client, &files).unwrap();
         fs::write(&file, "sec\0ond").unwrap();
-        let error = "`sasl.password` contains a NUL byte";
-        assert_eq!(rotation.poll(), Err(error.to_owned()));
+        let error = rotation.poll().unwrap_err();
+        assert!(error.contains("NUL byte"), "{error}");
         assert_eq!(rotation.current.1, "first");
     }
 }

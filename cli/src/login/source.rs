@@ -45,7 +45,7 @@ impl Source {
             }
         };
         match tokio::time::timeout(TIMEOUT, fetch).await {
-            Ok(bytes) => Ok(text_file::decoded(&bytes?)),
+            Ok(bytes) => text_file::decode(&bytes?),
             Err(_) => Err(format!("no token within {TIMEOUT:?}")),
         }
     }

@@ -1,15 +1,17 @@
-//! Reads small configuration files in any common encoding and line-ending style.
+//! Reads small configuration files as text.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+
+use encoding_rs::UTF_8;
 
 /// Max file size: the limit of a Kubernetes ConfigMap or Secret.
 const MAX_BYTES: u64 = 1 << 20;
 
 /// Returns the text of a file. The caller must prefix the error with the file's name.
 pub(crate) fn text(path: &Path) -> Result<String, String> {
-    bytes(path).map(|bytes| decoded(&bytes))
+    decode(&bytes(path)?).map_err(|error| format!("can't be read: {error}"))
 }
 
 /// Returns the bytes of a file, with the same errors as [`text`].
@@ -25,27 +27,56 @@ pub(crate) fn bytes(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Decodes UTF-8, UTF-16 or ISO 8859-1, and normalizes line endings.
-pub(crate) fn decoded(bytes: &[u8]) -> String {
-    let units = |from: fn([u8; 2]) -> u16| -> String {
-        let units = bytes[2..]
-            .as_chunks::<2>()
-            .0
-            .iter()
-            .map(|pair| from([pair[0], pair[1]]));
-        let characters = char::decode_utf16(units);
-        characters
-            .map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER))
-            .collect()
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => units(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => units(u16::from_be_bytes),
-        _ => match std::str::from_utf8(bytes) {
-            Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
-            // Java properties files are ISO 8859-1, whose bytes equal their Unicode code points.
-            Err(_) => bytes.iter().copied().map(char::from).collect(),
-        },
-    };
-    text.replace("\r\n", "\n").replace('\r', "\n")
+/// Decodes UTF-8, or UTF-16 with a byte order mark, and normalizes line endings.
+///
+/// # Errors
+/// Names the first malformed line. A guessed encoding could turn a group's name or a password into another one.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    for (line, number) in text.lines().zip(1..) {
+        // UTF-16 without a byte order mark is valid UTF-8 with NULs.
+        if line.contains(['\0', '\u{feff}']) || (is_malformed && line.contains('\u{fffd}')) {
+            return Err(format!(
+                "line {number}: invalid UTF-8, a NUL byte or a misplaced byte order mark: save the text as UTF-8"
+            ));
+        }
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn reads_utf8_and_utf16() {
+        let marked = "\u{feff}größe\r\n\u{fffd}\r𝄞";
+        for saved in [
+            &marked.as_bytes()[3..],
+            marked.as_bytes(),
+            &utf16(marked, u16::to_le_bytes),
+            &utf16(marked, u16::to_be_bytes),
+        ] {
+            assert_eq!(decode(saved).as_deref(), Ok("größe\n\u{fffd}\n𝄞"));
+        }
+    }
+
+    #[test]
+    fn malformed_text_names_its_line() {
+        for (saved, line) in [
+            (&b"a\r\nb\rgr\xf6\xdfe"[..], "line 3:"),
+            (b"\xff\xfea\0\n\0b", "line 2:"),
+            (b"\xff\xfe\0\xd8a\0", "line 1:"),
+            ("a\n\u{feff}b".as_bytes(), "line 2:"),
+            (&utf16("a\nb", u16::to_le_bytes), "line 1:"),
+        ] {
+            let error = decode(saved).expect_err("malformed");
+            assert!(error.starts_with(line), "{saved:?}: {error}");
+        }
+    }
 }
