@@ -113,7 +113,7 @@ fn rejects_invalid_broker_addresses() {
 fn rejects_ambiguous_values_with_advice() {
     for (option, expected) in [
         ("--commit-interval 5", "5ms or 5s"),
-        ("--commit-interval 5M", "write m"),
+        ("--commit-interval 5M", "lower-case"),
         ("--concurrency 10.000", "thousands"),
         ("--concurrency 0", "at least 1"),
     ] {

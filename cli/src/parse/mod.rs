@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn parses_retry_policy() {
-        for text in ["1s,2,1m,10", "1s, 2, 1m, 10", "1S,2x,PT1M,10"] {
+        for text in ["1s,2,1m,10", "1s, 2, 1m, 10", "1s,2x,PT1M,10"] {
             let retries = retry(text).expect(text);
             let policy = Retry::exponential(Duration::from_secs(1)).factor(2.0);
             let policy = policy.up_to(Duration::from_secs(60));

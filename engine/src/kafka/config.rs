@@ -21,6 +21,8 @@ use std::env;
 use std::fmt;
 use std::time::Duration;
 
+use jiff::SpanRelativeTo;
+use jiff::fmt::temporal::SpanParser;
 use rdkafka::ClientConfig;
 
 pub(crate) use self::brokers::check_brokers;
@@ -370,25 +372,13 @@ fn reset_policy(config: &ClientConfig) -> Result<Option<OffsetResetPolicy>, Conf
     }
 }
 
-/// Parses what Java's `Duration` does, in lower case and without signs: `p1dt2h30m1.5s`.
+/// Parses a duration in ISO 8601, as Java's `Duration` does: `P1DT2H30M1.5S`.
 fn iso_duration(text: &str) -> Option<Duration> {
-    let text = text.strip_prefix('p')?;
-    let (days, time) = text.split_once('t').unwrap_or((text, ""));
-    let parts = |text: &str, units: &[(char, f64)]| {
-        let (mut rest, mut seconds) = (text, 0.0);
-        for (unit, unit_seconds) in units {
-            if let Some((number, after)) = rest.split_once(*unit) {
-                let is_number = number.chars().all(|it| it.is_ascii_digit() || it == '.');
-                seconds += unit_seconds * number.parse::<f64>().ok().filter(|_| is_number)?;
-                rest = after;
-            }
-        }
-        rest.is_empty().then_some(seconds)
-    };
-    let seconds =
-        parts(days, &[('d', 86_400.0)])? + parts(time, &[('h', 3_600.0), ('m', 60.0), ('s', 1.0)])?;
-    let has_number = text.contains(|it: char| it.is_ascii_digit());
-    Duration::try_from_secs_f64(seconds)
+    // jiff would read `PT1,000S` as 1 s.
+    let span = SpanParser::new()
+        .parse_span(text)
         .ok()
-        .filter(|_| has_number)
+        .filter(|_| !text.contains(','))?;
+    let length = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    length.try_into().ok()
 }

@@ -1,69 +1,41 @@
-//! Parses durations.
+//! Parses durations, in jiff's "friendly" format or ISO 8601.
 
 use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
-const EXPECTED: &str = "expected a number with a unit, such as 500ms, 1.5s, 2m or 1h30m";
+const EXPECTED: &str = "expected a number with a lower-case unit, such as 500ms, 1.5s, 2m or 1h30m";
 
 /// Maximum duration. A longer one is most likely a typo.
 const MAX_DURATION: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 /// Parses `2ms`, `1.5s`, `1m30s`, `5 sec`, `PT5S`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let span = span(text)?;
-    let long = "must not be more than a year";
-    let length = span
+    let length = span(text)?
         .to_duration(SpanRelativeTo::days_are_24_hours())
-        .map_err(|_| long)?;
-    let length = Duration::try_from(length).map_err(|_| "must not be negative")?;
-    if length <= MAX_DURATION {
-        Ok(length)
-    } else {
-        Err(long.to_owned())
+        .map_err(|_| "months and years vary in length: write days, such as 30d")?;
+    match Duration::try_from(length) {
+        Ok(length) if length <= MAX_DURATION => Ok(length),
+        Ok(_) => Err("must not be more than a year".to_owned()),
+        Err(_) => Err("must not be negative".to_owned()),
     }
 }
 
 /// Parses a duration that may be negative and may have months.
 pub fn span(text: &str) -> Result<Span, String> {
-    let normalized = normalized(text.trim())?;
-    normalized.parse().map_err(|_| EXPECTED.to_owned())
-}
-
-/// Normalises the text for the parser, and rejects ambiguous input.
-fn normalized(text: &str) -> Result<String, String> {
-    let is_digit = |c: char| c.is_ascii_digit();
-    if !text.is_empty() && text.chars().all(|c| is_digit(c) || ".,_".contains(c)) {
-        return match text.parse() {
-            Ok(0.0) => Ok("0s".to_owned()),
-            _ => Err(format!("the unit is missing: {text}ms or {text}s?")),
-        };
+    let text = text.trim();
+    // jiff reads `1,000ms` as 1 ms.
+    if text.contains(',') {
+        return Err(
+            "a comma may be a decimal or a thousands separator: remove it, or use a point"
+                .to_owned(),
+        );
     }
-    let letters: Vec<char> = text.chars().filter(|&c| c != '_').collect();
-    let is_iso = matches!(letters.first(), Some('p' | 'P'));
-    let mut normalized = String::with_capacity(text.len() + 2);
-    for (at, &letter) in letters.iter().enumerate() {
-        let (before, after) = (at.checked_sub(1).map(|at| letters[at]), letters.get(at + 1));
-        let follows_digit = before.is_some_and(is_digit);
-        let digits_after = letters[at + 1..]
-            .iter()
-            .take_while(|c| is_digit(**c))
-            .count();
-        match letter {
-            'M' if !is_iso && !after.is_some_and(|c| c.is_alphabetic()) => {
-                return Err("M may be minutes or months: write m for minutes".to_owned());
-            }
-            ',' if follows_digit && digits_after == 3 => {
-                return Err("a comma before three digits may be a decimal or a thousands separator: remove it, or use a point".to_owned());
-            }
-            // Add the missing zero in `.5s` and `5.s`.
-            '.' if digits_after == 0 => normalized.push_str(".0"),
-            '.' if !follows_digit => normalized.push_str("0."),
-            letter if is_iso => normalized.push(letter),
-            letter => normalized.extend(letter.to_lowercase()),
-        }
+    match text.parse() {
+        Ok(0.0) => Ok(Span::new()),
+        Ok(0.0..f64::INFINITY) => Err(format!("the unit is missing: {text}ms or {text}s?")),
+        _ => text.parse().map_err(|_| EXPECTED.to_owned()),
     }
-    Ok(normalized)
 }
 
 /// Parses a request timeout, from 100 ms to 1 h.
@@ -81,42 +53,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_common_duration_spellings() {
-        for (text, millis) in [
-            ("2ms", 2.0),
-            ("50us", 0.05),
-            ("50µs", 0.05),
-            ("7ns", 0.000_007),
-            ("1.5s", 1_500.0),
-            ("1,5s", 1_500.0),
-            (".5s", 500.0),
-            ("5.s", 5_000.0),
-            ("0s", 0.0),
-            ("0", 0.0),
-            ("5 s", 5_000.0),
-            (" 5s ", 5_000.0),
-            ("5S", 5_000.0),
-            ("5sec", 5_000.0),
-            ("5 Seconds", 5_000.0),
-            ("500MS", 500.0),
-            ("1_000ms", 1_000.0),
-            ("3m", 180_000.0),
-            ("3 Min", 180_000.0),
-            ("1m30s", 90_000.0),
-            ("1m 30s", 90_000.0),
-            ("PT5S", 5_000.0),
-            ("PT1M30S", 90_000.0),
-            ("pt5s", 5_000.0),
-            ("00:01:30", 90_000.0),
-            ("1h", 3_600_000.0),
-            ("2d", 172_800_000.0),
-            ("1w", 604_800_000.0),
+    fn parses_documented_durations() {
+        for (text, micros) in [
+            ("0", 0),
+            ("0s", 0),
+            ("50us", 50),
+            ("2ms", 2_000),
+            ("500ms", 500_000),
+            ("1.5s", 1_500_000),
+            (" 5s ", 5_000_000),
+            ("5 sec", 5_000_000),
+            ("PT5S", 5_000_000),
+            ("75s", 75_000_000),
+            ("1m30s", 90_000_000),
+            ("10m", 600_000_000),
+            ("1h", 3_600_000_000),
+            ("1h30m", 5_400_000_000),
+            ("1d", 86_400_000_000),
         ] {
-            let read = duration(text).map(|read| read.as_secs_f64() * 1e3);
-            assert!(
-                read.as_ref().is_ok_and(|read| (read - millis).abs() < 1e-9),
-                "{text}: {read:?}"
-            );
+            assert_eq!(duration(text), Ok(Duration::from_micros(micros)), "{text}");
         }
     }
 
@@ -124,8 +79,10 @@ mod tests {
     fn rejects_ambiguous_durations_with_a_hint() {
         for (text, expected) in [
             ("500", "500ms or 500s"),
-            ("5M", "write m"),
+            ("5M", "lower-case"),
             ("1,000ms", "comma"),
+            ("PT1,000S", "comma"),
+            ("1_000ms", EXPECTED),
             ("", EXPECTED),
             ("s", EXPECTED),
             ("1x", EXPECTED),
@@ -135,7 +92,7 @@ mod tests {
             ("1e3s", EXPECTED),
             ("1..2s", EXPECTED),
             ("99999h", "a year"),
-            ("1y", "a year"),
+            ("1mo", "write days"),
         ] {
             let error = duration(text).expect_err(text);
             assert!(error.contains(expected), "{text}: {error}");
