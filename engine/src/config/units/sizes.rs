@@ -1,27 +1,20 @@
 //! Parses byte sizes and fractions.
 
+use bytesize::ByteSize;
+
 use super::numbers::number;
 
-/// Parses `256MiB`, `256Mi`, `1.5 GB`, or a number of bytes.
+/// Parses `256MiB`, `256Mi`, `1.5 GB`, or a number of bytes. Units with an `i` are binary, in either case.
 pub(crate) fn bytes(text: &str) -> Result<usize, String> {
-    const EXPECTED: &str = "expected a size, such as 256MiB or 1GB";
-    let text = text.trim().to_ascii_lowercase();
-    let digits = text.trim_end_matches(char::is_alphabetic);
-    let factor: u32 = match &text[digits.len()..] {
-        "" | "b" => 1,
-        "k" | "kb" => 1_000,
-        "m" | "mb" => 1_000_000,
-        "g" | "gb" => 1_000_000_000,
-        "ki" | "kib" => 1 << 10,
-        "mi" | "mib" => 1 << 20,
-        "gi" | "gib" => 1 << 30,
-        _ => return Err(EXPECTED.to_owned()),
+    let text = text.trim();
+    let bytes = if text.ends_with(|last: char| last.is_ascii_digit()) {
+        number(text)?
+    } else {
+        let size = text.parse::<ByteSize>();
+        size.map_err(|_| "expected a size, such as 256MiB or 1.5GB")?
+            .as_u64()
     };
-    let whole = number(digits).map(|whole| whole as f64);
-    match whole.or_else(|_| digits.trim().parse::<f64>()) {
-        Ok(units) if units >= 0.0 => Ok((units * f64::from(factor)) as usize),
-        _ => Err(EXPECTED.to_owned()),
-    }
+    usize::try_from(bytes).map_err(|_| "the size is too large".to_owned())
 }
 
 /// Parses a size per second: `16MiB/s`, or just `16MiB`.
@@ -50,11 +43,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_sizes_and_fractions() {
-        for text in ["512MiB", "512 mi", "0.5GiB", "536_870_912"] {
-            assert_eq!(bytes(text), Ok(512 << 20), "{text}");
+    fn parses_documented_sizes() {
+        for (texts, size) in [
+            (
+                &["1 kB", "1KB", "1k", "1K", "1000B", "1000", "1_000", "1,000"][..],
+                1_000,
+            ),
+            (&["4 KiB", "4kib", "4Ki"], 4_096),
+            (&["1MiB", "1 MiB"], 1_048_576),
+            (&["100 MB", "100M", "100m", "100mb"], 100_000_000),
+            (&["256MiB", "256Mi", "256 mi", "0.25GiB"], 268_435_456),
+            (&["1.5 GB", "1.5G"], 1_500_000_000),
+        ] {
+            for text in texts {
+                assert_eq!(bytes(text), Ok(size), "{text}");
+            }
         }
-        assert_eq!(bytes("1.5 GB"), Ok(1_500_000_000));
+    }
+
+    #[test]
+    fn rejects_ambiguous_sizes() {
+        for text in ["64.000", "1.5", "1,5GB", "1,000MB", "1 000 kB"] {
+            assert!(bytes(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn parses_byte_rates_and_fractions() {
         for text in ["16MiB/s", "16 mib / S", "16Mi"] {
             assert_eq!(bytes_per_second(text), Ok(16 << 20), "{text}");
         }
