@@ -5,6 +5,7 @@ use keyway_registry::Registry;
 
 use crate::output::error::CliError;
 use crate::output::log;
+use crate::parse;
 
 // Not a doc comment: clap would use it as the command's help.
 #[derive(Debug, clap::Args)]
@@ -36,15 +37,16 @@ impl RegistryOption {
     /// file has it whether or not a topic uses the registry.
     pub(crate) fn open(&self, client: &ClientConfig) -> Result<Option<Registry>, CliError> {
         let mut properties = client.clone();
-        match self.schema_registry.as_deref().map(str::trim) {
-            None | Some("off" | "false" | "no") => {
+        let given = self.schema_registry.as_deref().unwrap_or("off");
+        match parse::switch(given) {
+            Ok(false) => {
                 if self.avro_unions.is_some() {
                     log::warn_unused("--avro-unions", "--schema-registry");
                 }
                 return Ok(None);
             }
-            Some("on" | "true" | "yes") => {}
-            Some(url) => _ = properties.set("schema.registry.url", url),
+            Ok(true) => {}
+            Err(_) => _ = properties.set("schema.registry.url", given.trim()),
         }
         let registry = Registry::from_properties(&properties);
         let registry =

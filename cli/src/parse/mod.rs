@@ -1,23 +1,16 @@
-//! Lenient parsers for option values. If a value is ambiguous, the error says what to write.
+//! Parsers for option values. If a value is ambiguous, the error says what to write.
 
 mod offsets;
 pub(crate) mod start;
 pub(crate) mod text_file;
 
-pub(crate) use keyway::for_command::{count, duration, number, rate, span, timeout};
+pub(crate) use keyway::for_command::{
+    boolean as switch, count, duration, number, rate, span, timeout,
+};
 use keyway::{Exhausted, Retry};
 use keyway_rider::RiderBytes;
 
 pub(crate) use self::offsets::{RecordPosition, offsets, record};
-
-/// Parses the value of a switch.
-pub(crate) fn switch(text: &str) -> Result<bool, String> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "true" | "yes" | "on" | "1" => Ok(true),
-        "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err("true or false".to_owned()),
-    }
-}
 
 /// Parses a rider from hex.
 pub(crate) fn rider(digits: &str) -> Result<RiderBytes, String> {

@@ -20,7 +20,7 @@ pub use crate::config::resolved::default_commit_interval;
 pub use crate::config::units::durations::{duration, span, timeout};
 pub use crate::config::units::numbers::{count, number, rate};
 pub use crate::config::units::sizes::bytes_per_second;
-pub use crate::config::units::{adaptive, key_selector};
+pub use crate::config::units::{adaptive, boolean, key_selector};
 use crate::engine::builder::{Builder, Keyway};
 pub use crate::kafka::assignor::conflicts::AssignorConflict;
 use crate::status::http::Answer;

@@ -23,6 +23,18 @@ pub fn key_selector(text: &str) -> Result<KeySelector, String> {
     })
 }
 
+/// Parses `true`, `yes`, `on` and `1`, or their opposites, in either case.
+///
+/// # Errors
+/// The message says what is expected.
+pub fn boolean(text: &str) -> Result<bool, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        _ => Err("expected true or false".to_owned()),
+    }
+}
+
 /// Parses the mode of adaptive concurrency: `off`, `observe` or `enforce`, or a truth value.
 ///
 /// # Errors
@@ -31,9 +43,34 @@ pub fn adaptive(text: &str) -> Result<keyway_core::Adaptive, String> {
     use keyway_core::Adaptive;
 
     match text.trim().to_ascii_lowercase().as_str() {
-        "off" | "false" | "no" | "0" => Ok(Adaptive::Off),
         "observe" => Ok(Adaptive::Observe),
-        "enforce" | "on" | "true" | "yes" | "1" => Ok(Adaptive::Enforce),
-        _ => Err("expected `off`, `observe` or `enforce`".to_owned()),
+        "enforce" => Ok(Adaptive::Enforce),
+        other => match boolean(other) {
+            Ok(true) => Ok(Adaptive::Enforce),
+            Ok(false) => Ok(Adaptive::Off),
+            Err(_) => Err("expected `off`, `observe` or `enforce`".to_owned()),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyway_core::Adaptive;
+
+    use super::*;
+
+    #[test]
+    fn parses_booleans() {
+        for (texts, value, mode) in [
+            (["true", "Yes", " ON ", "1"], true, Adaptive::Enforce),
+            (["false", "No", " OFF ", "0"], false, Adaptive::Off),
+        ] {
+            for text in texts {
+                assert_eq!((boolean(text), adaptive(text)), (Ok(value), Ok(mode)));
+            }
+        }
+        for text in ["", "2", "observe"] {
+            assert!(boolean(text).is_err(), "{text}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, de};
 
 use crate::config::limits::Rate;
-use crate::config::units::{adaptive, durations, key_selector, numbers, sizes};
+use crate::config::units::{adaptive, boolean, durations, key_selector, numbers, sizes};
 use keyway_core::{Adaptive, Exhausted};
 use keyway_offsets::KeySelector;
 use keyway_rider::MapFormat;
@@ -31,12 +31,21 @@ enum Scalar {
     Number(f64),
 }
 
+impl Scalar {
+    fn into_text(self) -> String {
+        match self {
+            Self::Text(text) => text,
+            Self::Number(number) => number.to_string(),
+        }
+    }
+}
+
 /// Implements `Deserialize` for each type with the given parser.
 macro_rules! impl_parsed {
     ($($value:ty: $read:expr,)+) => {$(
         impl<'de> Deserialize<'de> for Parsed<$value> {
             fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                deserialize_with(from, $read)
+                parse(&Scalar::deserialize(from)?.into_text(), $read)
             }
         }
     )+};
@@ -75,35 +84,19 @@ impl Flag {
 
 impl<'de> Deserialize<'de> for Parsed<bool> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = Flag::deserialize(from)?.into_text();
-        match text.trim().to_ascii_lowercase().as_str() {
-            "true" | "yes" | "on" | "1" => Ok(Self(true)),
-            "false" | "no" | "off" | "0" => Ok(Self(false)),
-            _ => Err(de::Error::custom(format!(
-                "invalid value `{text}`: expected true or false"
-            ))),
-        }
+        parse(&Flag::deserialize(from)?.into_text(), boolean)
     }
-}
-
-fn deserialize_with<'de, D: Deserializer<'de>, T>(
-    from: D,
-    read: fn(&str) -> Result<T, String>,
-) -> Result<Parsed<T>, D::Error> {
-    let text = match Scalar::deserialize(from)? {
-        Scalar::Text(text) => text,
-        Scalar::Number(number) => number.to_string(),
-    };
-    let error = |reason| de::Error::custom(format!("invalid value `{text}`: {reason}"));
-    read(&text).map(Parsed).map_err(error)
 }
 
 impl<'de> Deserialize<'de> for Parsed<Adaptive> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = Flag::deserialize(from)?.into_text();
-        let error = |reason| de::Error::custom(format!("invalid value `{text}`: {reason}"));
-        adaptive(&text).map(Parsed).map_err(error)
+        parse(&Flag::deserialize(from)?.into_text(), adaptive)
     }
+}
+
+fn parse<T, E: de::Error>(text: &str, read: fn(&str) -> Result<T, String>) -> Result<Parsed<T>, E> {
+    let error = |reason| E::custom(format!("invalid value `{text}`: {reason}"));
+    read(text).map(Parsed).map_err(error)
 }
 
 fn map_format(text: &str) -> Result<MapFormat, String> {
