@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use socket2::{Domain, Socket, Type};
 
-const EXPECTED: &str = "a port such as 9464 for loopback only, *:9464 for all interfaces, or an IP address with a port";
+const EXPECTED: &str = "expected a port such as 9464 for loopback only, *:9464 for all interfaces, or an IP address with a port";
 
 /// Max connections that wait to be accepted, as with [`TcpListener::bind`].
 const BACKLOG: i32 = 128;
@@ -59,25 +59,16 @@ fn bind_wildcard(port: u16) -> io::Result<Socket> {
         .or_else(|_| bind((Ipv4Addr::UNSPECIFIED, port).into()))
 }
 
-/// Parses `9464`, `localhost:9464`, `*:9464`, `0.0.0.0:9464`, `[::1]:9464`, and each of these as a URL.
+/// Parses `9464`, `localhost:9464`, `*:9464`, or a [`SocketAddr`].
 pub(crate) fn address(text: &str) -> Result<ListenAddress, String> {
-    let text = text.trim().to_ascii_lowercase();
-    let text = text.strip_prefix("http://").unwrap_or(&text);
-    let text = text.trim_end_matches('/');
-    if let Ok(address) = text.parse() {
-        return Ok(ListenAddress::Ip(address));
-    }
-    let (host, port) = text.rsplit_once(':').unwrap_or(("localhost", text));
-    let port: u16 = port.parse().map_err(|_| EXPECTED)?;
-    match host {
-        "localhost" => Ok(ListenAddress::Ip((Ipv4Addr::LOCALHOST, port).into())),
-        "*" => Ok(ListenAddress::Wildcard(port)),
-        // A port with an empty host is ambiguous: some programs read it as all interfaces, others as loopback.
-        "" => Err(format!(
-            "write {port} for loopback only, or *:{port} for all interfaces"
-        )),
-        _ => Err(EXPECTED.to_owned()),
-    }
+    let text = text.trim();
+    let loopback = |port| ListenAddress::Ip((Ipv4Addr::LOCALHOST, port).into());
+    let address = match text.split_once(':').unwrap_or(("localhost", text)) {
+        ("localhost", port) => port.parse().ok().map(loopback),
+        ("*", port) => port.parse().ok().map(ListenAddress::Wildcard),
+        _ => text.parse().ok().map(ListenAddress::Ip),
+    };
+    address.ok_or_else(|| EXPECTED.to_owned())
 }
 
 #[cfg(test)]
@@ -106,21 +97,14 @@ mod tests {
     fn defaults_to_loopback() {
         for (text, read) in [
             ("9464", "127.0.0.1:9464"),
-            (" http://LocalHost:9464/ ", "127.0.0.1:9464"),
+            (" localhost:9464 ", "127.0.0.1:9464"),
             ("[::1]:0", "[::1]:0"),
             ("0.0.0.0:1", "0.0.0.0:1"),
             ("*:1", "*:1"),
         ] {
             assert_eq!(address(text).expect(text).to_string(), read);
         }
-        for text in [
-            "",
-            ":9464",
-            "0.0.0.0",
-            "65536",
-            "::1",
-            "https://localhost:1",
-        ] {
+        for text in ["", ":9464", "0.0.0.0", "65536", "::1", "http://localhost:1"] {
             assert!(address(text).is_err(), "{text}");
         }
     }
