@@ -79,7 +79,7 @@ fn accepts_common_spellings() {
 fn rejects_invalid_broker_addresses() {
     for (brokers, expected) in [
         // With librdkafka's built-in mock cluster, these addresses are not contacted even if they are accepted.
-        ("http://broker.invalid:9092", "web server"),
+        ("http://broker.invalid:9092", "scheme"),
         ("broker.invalid:port", "port"),
         ("ann:hunter2@broker.invalid:9092", "sasl.password"),
         (",", "missing"),

@@ -2,7 +2,7 @@
 //!
 //! - `rules`: properties that are rejected, and those without effect
 //! - `validate`: reports all configuration errors together; `diagnose`: explains librdkafka's own rejections
-//! - `brokers`: lenient parsing of `bootstrap.servers`
+//! - `brokers`: checks `bootstrap.servers`
 //! - `certificates`: lenient parsing of PEM
 //! - `checksums`: the default of `check.crcs`
 //! - `clients`: the consumer and producer configurations
@@ -69,7 +69,7 @@ pub enum ConfigError {
         /// The purpose of the property.
         reason: &'static str,
     },
-    /// `bootstrap.servers` has no usable address. librdkafka would wait forever.
+    /// `bootstrap.servers` has an invalid address, for which librdkafka could wait forever.
     #[error("{} {fault}", describe_name("bootstrap.servers"))]
     Brokers {
         /// The problem and what to write instead. Omits the address, which may contain a password.
