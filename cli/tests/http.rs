@@ -443,11 +443,16 @@ pub(crate) fn certificate(name: &str) -> String {
     folder.join(name).to_str().unwrap().to_owned()
 }
 
-/// Returns the test certificate with a byte order mark, and with `\n` for its line breaks.
-pub(crate) fn escaped_certificate() -> tempfile::NamedTempFile {
+/// Returns the test certificate in UTF-16, as Windows PowerShell saves it.
+pub(crate) fn utf16_certificate() -> tempfile::NamedTempFile {
     let pem = std::fs::read_to_string(certificate("localhost.pem")).unwrap();
+    let text = format!("\u{feff}{}", pem.replace('\n', "\r\n"));
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, format!("\u{feff}{}", pem.replace('\n', "\\n"))).unwrap();
+    std::fs::write(
+        &file,
+        Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)),
+    )
+    .unwrap();
     file
 }
 
@@ -505,8 +510,8 @@ fn https_verifies_against_ssl_cert_file() {
     );
     assert_eq!(server.requests().len(), 10);
 
-    let escaped = escaped_certificate();
-    run(escaped.path().to_str().unwrap()).success();
+    let utf16 = utf16_certificate();
+    run(utf16.path().to_str().unwrap()).success();
     assert_eq!(server.requests().len(), 10);
 
     let (status, summary, events) = run(&certificate("other.pem")).wait_for_exit();

@@ -151,8 +151,8 @@ fn context_is_forwarded_without_exporter() {
 }
 
 #[test]
-fn exports_with_escaped_ssl_cert_file() {
-    let (receiver, ca) = (tls_server(), crate::http::escaped_certificate());
+fn exports_with_utf16_ssl_cert_file() {
+    let (receiver, ca) = (tls_server(), crate::http::utf16_certificate());
     let url = receiver
         .address
         .replace("http://127.0.0.1", "https://localhost");

@@ -102,7 +102,7 @@ pub fn format_error_chain(error: &dyn std::error::Error) -> String {
     })
 }
 
-/// Returns the normalized text of a PEM file. `jks_conversion` has the commands for a JKS file in its place.
+/// Returns the text of a PEM file. `jks_conversion` has the commands for a JKS file in its place.
 fn read_pem(path: &Path, jks_conversion: &str) -> Result<String, String> {
     let bytes = for_tls::read_file(path).map_err(|error| format!("can't be read: {error}"))?;
     if for_tls::is_jks(&bytes) {
@@ -110,7 +110,7 @@ fn read_pem(path: &Path, jks_conversion: &str) -> Result<String, String> {
             "names a JKS file: convert it with {jks_conversion}"
         ));
     }
-    Ok(for_tls::normalize_pem(&bytes))
+    for_tls::pem_text(&bytes)
 }
 
 /// The error omits the parser's, which may quote a key.
@@ -139,7 +139,8 @@ impl Verifier {
     fn load(ca: Option<&Path>) -> Result<Self, TlsError> {
         let trusted = match ca {
             Some(path) => read_certificates(path, TRUSTSTORE_TO_PEM).map_err(TlsError::Ca)?,
-            None => for_tls::system_certificates(),
+            None => for_tls::system_certificates()
+                .map_err(|error| TlsError::Ca(format!("is not set, and {error}")))?,
         };
         Ok(Self {
             ca: ca.map(Path::to_owned),

@@ -219,23 +219,28 @@ fn pem_variants_are_accepted() {
         .cert
         .pem();
     let mut records = 0;
-    for (mark, separator) in [("\u{feff}", "\r\n"), ("", "\\n"), ("", " ")] {
-        let bundle =
-            format!("{mark}{}{mark}{}", other, tls.authority.pem()).replace('\n', separator);
-        fs::write(&file, &bundle).expect("a temporary file");
-        for ca in [("ssl.ca.pem", &*bundle), ("ssl.ca.location", &*path)] {
-            world.fill(1, 1);
-            records += 1;
-            // A member trusts the cluster unless `ssl.ca.pem` is replaced.
-            let properties = USER.into_iter().chain([("ssl.ca.pem", &*other), ca]);
-            let member = properties.fold(
-                world.member(&format!("m{records}")),
-                |member, (name, value)| member.property(name, value),
-            );
-            let member = member.start();
-            world.until_finished(records);
-            member.end();
-        }
+    let bundle = format!("{other}{}", tls.authority.pem());
+    let marked = format!("\u{feff}{}", bundle.replace('\n', "\r\n"));
+    let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes);
+    fs::write(&file, Vec::from_iter(utf16)).expect("a temporary file");
+    for ca in [
+        ("ssl.ca.location", &*path),
+        ("ssl.ca.pem", &marked),
+        ("ssl.ca.pem", &bundle.replace('\n', "\\n")),
+        ("ssl.ca.pem", &bundle.replace('\n', " ")),
+        ("ssl.ca.pem", &bundle.replace('\n', "")),
+    ] {
+        world.fill(1, 1);
+        records += 1;
+        // A member trusts the cluster unless `ssl.ca.pem` is replaced.
+        let properties = USER.into_iter().chain([("ssl.ca.pem", &*other), ca]);
+        let member = properties.fold(
+            world.member(&format!("m{records}")),
+            |member, (name, value)| member.property(name, value),
+        );
+        let member = member.start();
+        world.until_finished(records);
+        member.end();
     }
     world.verify(&CLEAN);
 }

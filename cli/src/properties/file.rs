@@ -356,10 +356,7 @@ mod tests {
             format!("ssl.key.pem={}\ngroup.id=g", key.replace('\n', "\\n\\\n  ")),
         ] {
             let read = pairs(text.as_bytes()).unwrap();
-            assert_eq!(
-                keyway::for_tls::normalize_pem(read[0].1.as_bytes()).trim(),
-                key
-            );
+            assert_eq!(read[0].1.replace("\\n", "\n"), key);
             assert_eq!(read[1..], [("group.id".to_owned(), "g".to_owned())]);
         }
         let chain = [key; 3].join("\n");

@@ -3,7 +3,7 @@
 //! - `rules`: properties that are rejected, and those without effect
 //! - `validate`: reports all configuration errors together; `diagnose`: explains librdkafka's own rejections
 //! - `brokers`: checks `bootstrap.servers`
-//! - `certificates`: lenient parsing of PEM
+//! - `certificates`: reads PEM files
 //! - `checksums`: the default of `check.crcs`
 //! - `clients`: the consumer and producer configurations
 //! - `variables`: unexpanded placeholders

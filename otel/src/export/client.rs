@@ -104,7 +104,7 @@ impl Drop for Client {
 
 fn system_roots() -> Result<RootCertStore, HttpError> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(keyway::for_tls::system_certificates());
+    roots.add_parsable_certificates(keyway::for_tls::system_certificates()?);
     if roots.is_empty() {
         return Err(
             "no CA certificates were found: set SSL_CERT_FILE to a PEM file with the receiver's CA"

@@ -287,17 +287,23 @@ fn unsupported_key_is_skipped() {
 fn pem_variants_are_loaded_and_reloaded() {
     let (authority, other) = (Identity::valid(), Identity::valid());
     let url = authority.issue().serve(Some(&authority));
-    for (mark, separator) in [("\u{feff}", "\r\n"), ("", "\\n"), ("", " ")] {
-        let variant =
-            |identity: &Identity| mark.to_owned() + &identity.pem().replace('\n', separator);
+    for separator in ["\r\n", "\r"] {
+        let variant = |pem: String| format!("\u{feff}{}", pem.replace('\n', separator));
         let (ca, own) = (other.file(), other.issue().file());
         let open = || client(&url, &[("ca", &ca), ("certificate", &own)]).unwrap();
         let earlier = open();
-        fs::write(&ca, variant(&other) + &variant(&authority)).unwrap();
-        fs::write(&own, variant(&authority.issue())).unwrap();
+        fs::write(&ca, variant(other.pem() + &authority.pem())).unwrap();
+        fs::write(&own, variant(authority.issue().pem())).unwrap();
         assert_eq!(read(&earlier), Ok(21), "{separator:?}");
         assert_eq!(read(&open()), Ok(21), "{separator:?}");
     }
+}
+
+#[test]
+fn hidden_ca_is_rejected() {
+    let ca = saved(Identity::valid().pem() + "\u{feff}" + &Identity::valid().pem());
+    let error = client("https://127.0.0.1:1", &[("ca", &ca)]).unwrap_err();
+    assert!(error.to_string().contains("more BEGIN marks"), "{error}");
 }
 
 #[test]

@@ -1,21 +1,19 @@
-//! Certificates and keys as people save them. The Kafka clients, `keyway-registry` and `keyway-otel` share this module.
+//! Reads files of certificates and keys. The Kafka clients, `keyway-registry` and `keyway-otel` share this module.
 //! Not under semver.
 //!
-//! PEM parsers need each boundary on a line of its own. Editors put a byte order mark before it, and variables and secret
-//! stores turn line breaks into `\n` or spaces.
+//! PEM parsers silently skip a block whose `BEGIN` mark does not start a line. That would hide a CA, so such a file is rejected.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use encoding_rs::UTF_8;
+use rustls_pki_types::pem::{self, PemObject, SectionKind};
+
 #[cfg(feature = "__rustls")]
 pub use crate::base::crypto_provider::crypto_provider;
 
 const BEGIN: &str = "-----BEGIN ";
-const DASHES: &str = "-----";
-
-/// The length of a line of base64, from RFC 7468.
-const LINE_CHARS: usize = 64;
 
 /// The max size of a file. A bundle of all public CAs has about 0.2 MiB.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -49,15 +47,22 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the system's CA certificates for rustls, with those that a PEM parser would miss in `SSL_CERT_FILE`.
+/// Returns the system's CA certificates for rustls.
+///
+/// # Errors
+/// If `SSL_CERT_FILE` has an incomplete block.
 #[cfg(feature = "__rustls")]
-pub fn system_certificates() -> Vec<rustls_pki_types::CertificateDer<'static>> {
-    use rustls_pki_types::{CertificateDer, pem::PemObject};
+pub fn system_certificates() -> Result<Vec<rustls_pki_types::CertificateDer<'static>>, String> {
+    use rustls_pki_types::CertificateDer;
 
     let mut all = rustls_native_certs::load_native_certs().certs;
-    let repaired = std::env::var_os("SSL_CERT_FILE").and_then(|path| repaired_file(path.as_ref()));
-    all.extend(CertificateDer::pem_slice_iter(repaired.unwrap_or_default().as_bytes()).flatten());
-    all
+    if let Some(path) = std::env::var_os("SSL_CERT_FILE")
+        && let Some(text) =
+            transcoded_file(path.as_ref()).map_err(|error| format!("SSL_CERT_FILE {error}"))?
+    {
+        all.extend(CertificateDer::pem_slice_iter(text.as_bytes()).flatten());
+    }
+    Ok(all)
 }
 
 /// Reads a file that another library opens too. Skips a pipe, which can be read only once, and leaves errors to that library.
@@ -65,115 +70,114 @@ pub(super) fn peek_file(path: &Path) -> Option<Vec<u8>> {
     path.is_file().then(|| read_file(path).ok())?
 }
 
-/// Returns the normalized text of a PEM file, unless the file is fine as it is.
-pub(super) fn repaired_file(path: &Path) -> Option<String> {
-    let bytes = peek_file(path)?;
-    let (saved, normalized) = (String::from_utf8_lossy(&bytes), normalize_pem(&bytes));
-    let blocks = |text: &str| {
-        let lines = text.lines().map(str::trim_end);
-        lines
-            .filter(|line| {
-                line.strip_prefix(BEGIN)
-                    .and_then(|rest| rest.split_once(DASHES))
-                    .is_some_and(|(_, rest)| rest.is_empty())
-            })
-            .count()
-    };
-    (blocks(&normalized) > blocks(&saved)).then_some(normalized)
+/// Checks a PEM file that another library opens. Returns its text if that library can't read the file as it is saved.
+pub(super) fn transcoded_file(path: &Path) -> Result<Option<String>, String> {
+    let bytes = peek_file(path).unwrap_or_default();
+    let text = pem_text(&bytes)?;
+    // A file without PEM, such as JKS, is left for that library to reject.
+    let differs = text.contains(BEGIN) && text.lines().ne(String::from_utf8_lossy(&bytes).lines());
+    Ok(differs.then_some(text))
 }
 
-/// Restores the lines of each PEM block. A truncated or damaged block is left for the parser to reject.
-pub fn normalize_pem(bytes: &[u8]) -> String {
-    // PEM is ASCII, so this decodes UTF-16 too, and drops the byte order marks of concatenated files.
-    let ascii = bytes.iter().filter(|byte| matches!(byte, 1..=0x7f));
-    let text = String::from_iter(ascii.copied().map(char::from));
-    let text = text.replace("\\r", "\r").replace("\\n", "\n");
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let mut parts = text.split(BEGIN);
-    let mut pem = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let line = pem.rsplit('\n').next().unwrap_or_default();
-        // A CA that is commented out must not become trusted again.
-        let is_comment = line.trim_start().starts_with(['#', ';', '/']);
-        match normalize_block(part).filter(|_| !is_comment) {
-            Some(block) if line.is_empty() => pem += &block,
-            Some(block) => pem.extend(["\n", &block]),
-            None => pem.extend([BEGIN, part]),
-        }
+/// Decodes PEM from UTF-8, or from UTF-16 with a byte order mark. The text between blocks has no meaning, and may be
+/// malformed: `keytool` writes it in the system's code page.
+///
+/// # Errors
+/// If a `BEGIN` mark starts no complete block. The text follows the name of the file's setting.
+pub fn pem_text(bytes: &[u8]) -> Result<String, String> {
+    let text = UTF_8
+        .decode(bytes)
+        .0
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
+    // Counted in the bytes, so that a block that was appended in another encoding counts too.
+    let marks = String::from_utf8_lossy(bytes)
+        .replace('\0', "")
+        .matches(BEGIN)
+        .count();
+    let blocks = format!("\n{text}")
+        .split(&format!("\n{BEGIN}"))
+        .skip(1)
+        .filter(|rest| is_block(rest))
+        .count();
+    if blocks < marks {
+        return Err(format!(
+            "has more BEGIN marks ({marks}) than valid PEM blocks ({blocks}): start a line with each BEGIN and END mark, \
+             remove blocks that are incomplete or commented out, and save the file as UTF-8 without byte order marks"
+        ));
     }
-    pem
+    Ok(text)
 }
 
-/// `text` follows a [`BEGIN`], and reaches to the next one.
-fn normalize_block(text: &str) -> Option<String> {
-    let (label, rest) = text.split_once(DASHES)?;
-    let end = format!("{DASHES}END {label}{DASHES}");
-    let (body, after) = rest.split_once(&end)?;
-    let mut lines = vec![format!("{BEGIN}{label}{DASHES}")];
-    let mut words = body.split_whitespace().peekable();
-    // An encrypted key in OpenSSL's traditional format has headers, and then an empty line.
-    while let Some(name) = words.next_if(|word| word.ends_with(':')) {
-        lines.push(format!("{name} {}", words.next()?));
+/// `rest` follows a [`BEGIN`] mark. The parser's error is not passed on, since it may quote a key.
+fn is_block(rest: &str) -> bool {
+    match <(SectionKind, Vec<u8>)>::from_pem_slice([BEGIN, rest].concat().as_bytes()) {
+        // Only OpenSSL knows labels such as `ENCRYPTED PRIVATE KEY`, and the headers of its traditional encrypted keys.
+        Ok(_) | Err(pem::Error::NoItemsFound) => true,
+        Err(pem::Error::Base64Decode(_)) => rest.contains("\nProc-Type:"),
+        Err(_) => false,
     }
-    if lines.len() > 1 {
-        lines.push(String::new());
-    }
-    let base64 = Vec::from_iter(words.flat_map(str::chars));
-    if !base64
-        .iter()
-        .all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '='))
-    {
-        return None;
-    }
-    lines.extend(base64.chunks(LINE_CHARS).map(String::from_iter));
-    lines.extend([end, after.trim_start().to_owned()]);
-    Some(lines.join("\n"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn block(headers: &str) -> String {
-        let line = "QUJn".repeat(16);
-        format!("-----BEGIN A B-----\n{headers}{line}\n//8=\n-----END A B-----\n")
+    const PEM: &str = "-----BEGIN CERTIFICATE-----\nQUJD\n-----END CERTIFICATE-----\n";
+
+    fn utf16(text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
     }
 
     #[test]
-    fn line_breaks_are_restored() {
-        let pem = block("") + &block("Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n");
-        for separator in ["\n", "\r\n", "\r", "\\n", "\\r\\n", " ", "\n\t", "\n\n"] {
-            let saved = pem.replace('\n', separator);
-            assert_eq!(normalize_pem(saved.as_bytes()), pem, "{separator:?}");
-        }
-    }
-
-    #[test]
-    fn byte_order_marks_are_dropped() {
-        let marked = format!("\u{feff}{}", block("")).repeat(2);
-        let wide =
-            |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(marked.encode_utf16().flat_map(bytes));
+    fn pem_is_decoded() {
+        let bundle = PEM.repeat(2);
         for saved in [
-            marked.as_bytes(),
-            &wide(u16::to_le_bytes),
-            &wide(u16::to_be_bytes),
+            bundle.replace('\n', "\r\n").into_bytes(),
+            bundle.replace('\n', "\r").into_bytes(),
+            format!("\u{feff}{bundle}").into_bytes(),
+            utf16(&format!("\u{feff}{bundle}")),
         ] {
-            assert_eq!(normalize_pem(saved), block("").repeat(2));
+            assert_eq!(pem_text(&saved).as_ref(), Ok(&bundle), "{saved:?}");
         }
     }
 
     #[test]
-    fn comments_and_damaged_blocks_are_unchanged() {
-        let pem = block("");
-        for text in [
-            format!("# first\n{pem}subject=second\n{pem}"),
-            format!("#{pem}{pem}"),
-            format!("{pem}// {}", pem.replace('\n', " ")),
-            pem.replace("8=", "8 ?"),
-            pem.replace("END A", "END C"),
-            format!("{pem}{}", &pem[..50]),
+    fn comments_and_openssl_blocks_are_accepted() {
+        let key = PEM.replace("CERTIFICATE", "RSA PRIVATE KEY");
+        for other in [
+            &b"Keystore enth\xe4lt 1 Eintrag\n"[..],
+            PEM.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY")
+                .as_bytes(),
+            PEM.replace("CERTIFICATE", "TRUSTED CERTIFICATE").as_bytes(),
+            key.replace(
+                "QUJD",
+                "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nQUJD",
+            )
+            .as_bytes(),
         ] {
-            assert_eq!(normalize_pem(text.as_bytes()), text);
+            let text = pem_text(&[other, PEM.as_bytes()].concat());
+            assert!(text.is_ok_and(|text| text.ends_with(PEM)), "{other:?}");
         }
+    }
+
+    #[test]
+    fn hidden_block_is_rejected() {
+        for hidden in [
+            format!("\u{feff}{PEM}").as_bytes(),
+            format!(" {PEM}").as_bytes(),
+            format!("#{PEM}").as_bytes(),
+            PEM.replace('\n', " ").as_bytes(),
+            PEM.replace('\n', "\\n").as_bytes(),
+            PEM.replace("QUJD", "QU?D").as_bytes(),
+            PEM.replace("END C", "END X").as_bytes(),
+            &PEM.as_bytes()[..33],
+            &utf16(PEM),
+        ] {
+            let saved = [PEM.as_bytes(), hidden, b"\n", PEM.as_bytes()].concat();
+            let error = pem_text(&saved).expect_err("a hidden block");
+            assert!(error.contains("(3) than valid PEM blocks (2)"), "{error}");
+        }
+        assert!(pem_text(PEM.trim_end().repeat(2).as_bytes()).is_err());
     }
 }

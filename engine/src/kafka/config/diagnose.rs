@@ -68,7 +68,8 @@ const NEEDS_OIDC: &str = "needs librdkafka's own HTTP client, which no feature o
 /// # Errors
 /// Lists all properties that librdkafka rejects, sorted by name.
 pub(in crate::kafka) fn native(config: &ClientConfig) -> Result<NativeClientConfig, Failure> {
-    let rejected = match tls_files::inline_repaired(config).create_native_config() {
+    let decoded = tls_files::decode_pem(config).map_err(Failure::invalid)?;
+    let rejected = match decoded.create_native_config() {
         Ok(native) if numbers::misread_numbers(config, &native).is_empty() => return Ok(native),
         Ok(_) => None,
         Err(error) => Some(error),

@@ -1,8 +1,9 @@
 //! Translates the Java client's TLS properties. librdkafka can read Java's stores of type PEM, under other names.
 
-use rdkafka::ClientConfig;
+use std::sync::LazyLock;
 
-use crate::kafka::config::certificates::normalize_pem;
+use rdkafka::ClientConfig;
+use regex::{Captures, Regex};
 
 const HOSTNAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 
@@ -55,7 +56,7 @@ pub(super) fn translate_tls(config: &mut ClientConfig) -> Vec<String> {
             notices.push(format!("`{java}` is treated as `{}`", own.join("` and `")));
         }
     }
-    normalize_inline_pem(config);
+    restore_line_breaks(config);
     if config
         .get(HOSTNAME_CHECK)
         .is_some_and(|value| value.trim().is_empty())
@@ -66,13 +67,25 @@ pub(super) fn translate_tls(config: &mut ClientConfig) -> Vec<String> {
     notices
 }
 
-fn normalize_inline_pem(config: &mut ClientConfig) {
+/// A property has one line, so Java's client takes PEM with spaces or `\n` for line breaks. OpenSSL does not.
+fn restore_line_breaks(config: &mut ClientConfig) {
+    static BLOCK: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(-----BEGIN [^-]+-----)([^-]+)(-----END [^-]+-----)\s*")
+            .expect("a valid pattern")
+    });
     let names = config.config_map().into_keys();
-    let inline = names.filter(|name| name.ends_with(".pem"));
-    let normalized = inline
-        .filter_map(|name| Some((name.to_owned(), normalize_pem(config.get(name)?.as_bytes()))));
-    let normalized = Vec::from_iter(normalized);
-    config.extend(normalized);
+    let restored = names
+        .filter(|name| name.ends_with(".pem"))
+        .filter_map(|name| {
+            let value = config.get(name)?.replace("\\r", "\r").replace("\\n", "\n");
+            let value = BLOCK.replace_all(value.trim_start(), |block: &Captures<'_>| {
+                let base64 = Vec::from_iter(block[2].split_whitespace()).join("\n");
+                format!("{}\n{base64}\n{}\n", &block[1], &block[3])
+            });
+            Some((name.to_owned(), value.into_owned()))
+        });
+    let restored = Vec::from_iter(restored);
+    config.extend(restored);
 }
 
 #[cfg(test)]
@@ -112,7 +125,7 @@ mod tests {
             "QUJD".repeat(16)
         )
         .repeat(2);
-        for separator in ["\n", "\r\n", "\\n", " ", ""] {
+        for separator in ["\n", "\r\n", "\\n", "\\r\\n", " ", "\n  "] {
             let given = pem.replace('\n', separator);
             assert_eq!(
                 translated(&[("ssl.ca.pem", &given)]),
