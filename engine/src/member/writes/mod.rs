@@ -9,7 +9,9 @@ mod commits;
 mod dead_letters;
 mod metadata_loss;
 mod ordered_stream;
+mod output_errors;
 mod outputs;
+mod standalone;
 
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ use self::commits::CommitWaiter;
 use self::dead_letters::DeadLetterErrors;
 use self::metadata_loss::MetadataLoss;
 use self::ordered_stream::OrderedStream;
-use self::outputs::OutputErrors;
+use self::output_errors::OutputErrors;
 use super::context::Context;
 use super::gate::EngineCore;
 use crate::api::dead_letters::Origin;
@@ -163,7 +165,7 @@ impl Writes {
     pub(crate) fn output_errors(
         &self,
         now: Timestamp,
-    ) -> impl Iterator<Item = (&str, &outputs::TopicError)> {
+    ) -> impl Iterator<Item = (&str, &output_errors::TopicError)> {
         self.output_errors.recent(now)
     }
 
