@@ -6,7 +6,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
-use super::{FIND_COORDINATOR, HOST, METADATA, ResponseRewriter, read_frame, replace_all};
+use super::frames::{ResponseRewriter, read_frame, replace_all};
+use super::{FIND_COORDINATOR, HOST, METADATA};
 use crate::cluster::Cluster;
 
 /// The API key of ConsumerGroupDescribe, with which librdkafka begins to describe a group of either protocol.
