@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyway::{Builder, CommitMode, Output, Record};
 use keyway_tests::cluster::Cluster;
-use keyway_tests::{count, wait};
+use keyway_tests::wait;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 use crate::STEP_TIMEOUT;
@@ -56,8 +56,6 @@ fn ambiguous_names_get_distinct_ids() {
     let [mut one, mut other] = [(); 2].map(|()| Pipeline::on(cluster, 1));
     one.group = cluster.unique("p");
     other.group = format!("{}-retry", one.group);
-    // A member's first start fences its legacy id, which here is the other member's current id. So that must happen
-    // before the other member starts.
     let members = [(&one, "retry-0"), (&other, "0")];
     let engines = members.map(|(pipeline, instance)| {
         pipeline.produce_range(10, 0..RECORDS);
@@ -85,42 +83,20 @@ fn ambiguous_names_get_distinct_ids() {
     }
 }
 
-/// If the member ignored its legacy id, the restore would wait ten minutes for that transaction. If it fenced the
-/// legacy id at every start, the last commit here would fail.
-#[test]
-fn legacy_id_is_fenced_only_once() {
-    let pipeline = Pipeline::on(Cluster::start(), 1);
-    let legacy = format!("{}-retry-0", pipeline.group);
-    pipeline.produce_range(10, 0..100);
-    let _left = leave_transaction_open(&pipeline, &legacy, Some(50));
-    let engine = start(static_copying_builder(&pipeline, "retry-0"));
-    until_complete(&engine, 100);
-    drain_and_wait(&engine);
-    assert_each_once(&pipeline.outputs(), 100);
-
-    // The legacy transactional id now legitimately belongs to instance `0` of another group.
-    let other = Pipeline::on(pipeline.cluster, 1);
-    let owner = leave_transaction_open(&other, &legacy, None);
-    pipeline.produce_range(10, 100..200);
-    let engine = start(static_copying_builder(&pipeline, "retry-0"));
-    wait::until("the remaining records", STEP_TIMEOUT, || {
-        count::exactly(engine.status().completed, 100).then_some(())
-    });
-    drain_and_wait(&engine);
-    owner
-        .commit_transaction(STEP_TIMEOUT)
-        .expect("the producer was not fenced");
-}
-
 /// Unless the member aborts its open transaction first, the restore waits ten minutes for it.
 #[test]
 fn restart_aborts_own_open_transaction() {
-    let pipeline = Pipeline::on(Cluster::start(), 1);
-    pipeline.produce_range(10, 0..100);
-    let id = format!("{}-0", pipeline.group);
-    let _left = leave_transaction_open(&pipeline, &id, Some(50));
-    let engine = start(static_copying_builder(&pipeline, "0"));
-    until_complete(&engine, 100);
-    drain_and_wait(&engine);
-    assert_each_once(&pipeline.outputs(), 100);
+    for (instance, has_suffix) in [("0", false), ("pod-0", true)] {
+        let pipeline = Pipeline::on(Cluster::start(), 1);
+        pipeline.produce_range(10, 0..100);
+        let mut id = format!("{}-{instance}", pipeline.group);
+        if has_suffix {
+            id += &format!("/{}", pipeline.group.len());
+        }
+        let _left = leave_transaction_open(&pipeline, &id, Some(50));
+        let engine = start(static_copying_builder(&pipeline, instance));
+        until_complete(&engine, 100);
+        drain_and_wait(&engine);
+        assert_each_once(&pipeline.outputs(), 100);
+    }
 }

@@ -187,32 +187,6 @@ fn transactional_id_acl_error_shows_and_clears() {
     run.stop();
 }
 
-/// If ACLs are granted per transactional id, the id of earlier releases may be the only one that the member can use.
-#[test]
-fn denied_id_falls_back_to_legacy_id() {
-    telemetry::keep();
-    let world = World::filled(10);
-    world.broker.create_topic(OUTPUT_TOPIC, 1).expect("a topic");
-    let denied = [MockFault::TransactionalIdDenied];
-    world
-        .broker
-        .fail_requests(MockRequest::InitProducerId, &denied);
-    let run = world.start(|builder| {
-        builder
-            .property("group.instance.id", "pod-0")
-            .commit_mode(CommitMode::Transactional(Duration::from_millis(100)))
-            .handler(|record: &Record| {
-                Output::copy_of(record, OUTPUT_TOPIC).expect("readable headers")
-            })
-    });
-    run.until_status("all complete, and readiness", |status| {
-        count::exactly(status.completed, 10) && status.health.is_ready()
-    });
-    run.stop();
-    let logged_lines = telemetry::logged(&["not authorized for this transactional id", "-pod-0\""]);
-    assert_eq!(logged_lines.len(), 1, "{logged_lines:?}");
-}
-
 /// A record waits for the commit interval only while outputs use less than a quarter of their capacity. Otherwise this
 /// test would take an hour.
 #[test]

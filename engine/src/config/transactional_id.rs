@@ -3,8 +3,7 @@
 //! ```text
 //!   group p        and instance 0        p-0                the last `-` ends the group's name
 //!   group p-retry  and instance 0        p-retry-0
-//!   group p        and instance retry-0  p-retry-0/1        the number is the length of the group's name; earlier releases
-//!                                                           had `p-retry-0` here too
+//!   group p        and instance retry-0  p-retry-0/1        the number is the length of the group's name
 //!   group p        alone                 p-5f0c..           random for each start
 //! ```
 //!
@@ -18,9 +17,6 @@ use std::hash::{BuildHasher as _, RandomState};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionalId {
     pub(crate) name: String,
-    /// The id that earlier releases derived from the same group and instance, if it differs. Another member may be
-    /// using it: in the module's table, instance `0` of the group `p-retry`.
-    pub(crate) former: Option<String>,
     /// True if the id is stable across restarts.
     pub(crate) is_stable: bool,
 }
@@ -30,7 +26,6 @@ impl TransactionalId {
     pub(crate) fn chosen(name: &str) -> Self {
         Self {
             name: name.to_owned(),
-            former: None,
             is_stable: true,
         }
     }
@@ -51,21 +46,18 @@ impl TransactionalId {
         let Some(instance) = instance else {
             return Self {
                 name: format!("{group}-"),
-                former: None,
                 is_stable: false,
             };
         };
         let plain = format!("{group}-{instance}");
         let is_unambiguous = !instance.contains(['-', '/']);
-        // The new id starts with the legacy one, so that a prefixed ACL still covers it.
-        let (name, former) = if is_unambiguous {
-            (plain, None)
+        let name = if is_unambiguous {
+            plain
         } else {
-            (format!("{plain}/{}", group.len()), Some(plain))
+            format!("{plain}/{}", group.len())
         };
         Self {
             name,
-            former,
             is_stable: true,
         }
     }
@@ -109,14 +101,11 @@ mod tests {
         assert_ne!(with_random_suffix(), with_random_suffix());
     }
 
+    /// A member of the last release and its successor fence each other only if they derive the same id.
     #[test]
-    fn only_ambiguous_ids_change() {
-        assert_eq!(
-            (of("p-retry", "0").name, of("p-retry", "0").former),
-            ("p-retry-0".to_owned(), None)
-        );
-        let id = of("p", "retry-0");
-        assert_eq!(id.former.as_deref(), Some("p-retry-0"));
-        assert!(id.name.starts_with("p-retry-0") && id.name != "p-retry-0");
+    fn ids_are_those_of_the_last_release() {
+        assert_eq!(of("p-retry", "0").name, "p-retry-0");
+        assert_eq!(of("p", "retry-0").name, "p-retry-0/1");
+        assert_eq!(of("orders", "a/b").name, "orders-a/b/6");
     }
 }

@@ -15,7 +15,6 @@ use super::config::{producer_config, transactional_config};
 use super::errors::{BatchContext, ClientError, FailureCause, is_neighbour_error};
 use super::leaks::Leaks;
 use super::native::{BatchReport, Failure, NativeProducer, Outgoing, ProducerEvent, PurgeScope};
-use super::statistics::producer_epoch;
 use super::token::OauthToken;
 use crate::base::metrics::{CLIENT_THROTTLED, series};
 use crate::base::runbook;
@@ -30,8 +29,6 @@ pub(crate) struct Producer {
     pub(super) native: Arc<NativeProducer>,
     /// Called when librdkafka needs a token. It must not wait for one.
     request_token: Option<Box<dyn Fn() + Send>>,
-    /// The producer epoch in the latest statistics.
-    epoch: Cell<Option<i64>>,
     ends: RefCell<OutputEnds>,
     throttling: Throttling,
 }
@@ -109,9 +106,6 @@ const MAX_REPORTS_PER_POLL: usize = 10_000;
 /// How long [`Producer::close`] waits for another thread that is setting a token.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The statistics interval of a [temporary](Producer::temporary) producer.
-const STATISTICS_INTERVAL: Duration = Duration::from_millis(50);
-
 /// How often [`Producer::close`] checks whether a token is still being set.
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -144,24 +138,6 @@ impl Producer {
         Self::with(&transactional_config(member, id), token_refresh)
     }
 
-    /// Creates a temporary transactional producer, only to initialize the id. It can report whether [the id was
-    /// unused](Self::is_id_unused).
-    ///
-    /// # Errors
-    /// When librdkafka rejects the configuration.
-    pub(crate) fn temporary(
-        member: &ClientConfig,
-        id: &str,
-        token_refresh: bool,
-    ) -> Result<Self, ClientError> {
-        let mut config = transactional_config(member, id);
-        config.set(
-            "statistics.interval.ms",
-            STATISTICS_INTERVAL.as_millis().to_string(),
-        );
-        Self::with(&config, token_refresh)
-    }
-
     fn with(config: &ClientConfig, token_refresh: bool) -> Result<Self, ClientError> {
         if Self::is_leak_limit_reached() {
             return Err(ClientError::hung_producers());
@@ -170,7 +146,6 @@ impl Producer {
         Ok(Self {
             native: Arc::new(native.map_err(ClientError::of)?),
             request_token: None,
-            epoch: Cell::new(None),
             ends: RefCell::default(),
             throttling: Throttling::default(),
         })
@@ -257,9 +232,6 @@ impl Producer {
                     "the producer reported an error and keeps retrying"
                 );
             }
-            ProducerEvent::Statistics(json) => {
-                self.epoch.set(producer_epoch(&json).or(self.epoch.get()));
-            }
             ProducerEvent::TokenRefresh => {
                 if let Some(request) = &self.request_token {
                     request();
@@ -297,11 +269,6 @@ impl Producer {
     /// Returns the end offsets of the messages acknowledged since the last call.
     pub(crate) fn take_end_offsets(&self) -> OutputEnds {
         self.ends.take()
-    }
-
-    /// Returns the producer epoch, once the statistics have it.
-    pub(super) fn epoch(&self) -> Option<i64> {
-        self.epoch.get()
     }
 
     /// Refreshes a missing topic's metadata. If the topic now exists, librdkafka accepts the next message.

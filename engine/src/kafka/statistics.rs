@@ -1,4 +1,4 @@
-//! Values from librdkafka's statistics: bytes fetched, broker latency and throttling, and the producer epoch.
+//! Values from librdkafka's statistics: bytes fetched, broker latency and throttling.
 //!
 //! A partition's `rxbytes` counts the uncompressed keys and values of all fetched records, even those discarded later.
 //! Headers, framing and control records do not count. The counter resets when librdkafka drops a partition and is
@@ -78,13 +78,6 @@ fn publish_brokers(report: &Statistics) {
             series(CLIENT_ROUND_TRIP, &[&id]).set(micros.avg as f64 / 1e6);
         }
     }
-}
-
-/// Returns the producer epoch, once there is one. For a transactional id, that is how often another producer has
-/// initialized it.
-pub(super) fn producer_epoch(json: &[u8]) -> Option<i64> {
-    let epoch = parse(json)?.eos?.producer_epoch;
-    (epoch >= 0).then_some(epoch)
 }
 
 /// Parses the statistics with rdkafka's callback, since rdkafka has no other function for it.

@@ -194,24 +194,6 @@ impl Producer {
         self.step("init", within, NativeProducer::init_transactions)
     }
 
-    /// Returns true if no other producer has ever used the transactional id. Only a [temporary](Producer::temporary)
-    /// producer can tell.
-    ///
-    /// # Errors
-    /// When the statistics do not report the producer epoch `within` this time.
-    pub(crate) fn is_id_unused(&self, within: Duration) -> Result<bool, StepError> {
-        let deadline = Instant::now() + within;
-        loop {
-            match self.epoch() {
-                Some(epoch) => return Ok(epoch == 0),
-                None if remaining(deadline).is_zero() => {
-                    return Err(StepError::client("init", ClientError::timed_out()));
-                }
-                None => drop(self.poll(RETRY_BACKOFF)),
-            }
-        }
-    }
-
     /// Returns true if the producer must be replaced, since sending offsets could hang: see `coordinator_connection.rs`.
     pub(crate) fn has_lost_coordinator(&self) -> bool {
         self.native.has_lost_coordinator()

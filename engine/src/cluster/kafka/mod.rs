@@ -238,7 +238,6 @@ impl KafkaThreads<'_> {
                 self.runtime.clone(),
             )
             .with_partitioners(settings.partitioners.clone()),
-            former: id.former,
             is_stable: id.is_stable,
             group: self.group.clone(),
             commit_builder,

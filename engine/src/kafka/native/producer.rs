@@ -82,8 +82,6 @@ pub(crate) enum ProducerEvent {
     Batch(BatchReport),
     /// A client-level error.
     Error(Failure),
-    /// The statistics as JSON.
-    Statistics(Vec<u8>),
     /// The OAUTHBEARER token is missing or about to expire.
     TokenRefresh,
 }
@@ -94,8 +92,7 @@ impl NativeProducer {
         let config = &credentials::with_rotated(config);
         let native = diagnose::native(config)?;
         let callbacks = Callbacks::new(config);
-        let mut events =
-            sys::RD_KAFKA_EVENT_DR | sys::RD_KAFKA_EVENT_ERROR | sys::RD_KAFKA_EVENT_STATS;
+        let mut events = sys::RD_KAFKA_EVENT_DR | sys::RD_KAFKA_EVENT_ERROR;
         if token_refresh {
             events |= sys::RD_KAFKA_EVENT_OAUTHBEARER_TOKEN_REFRESH;
         }
@@ -241,13 +238,6 @@ impl NativeProducer {
                     code,
                     text: self.callbacks.secrets.redact(text),
                 }));
-            }
-            sys::RD_KAFKA_EVENT_STATS => {
-                // SAFETY: a live event, whose text is copied.
-                let json = unsafe { raw::owned(sys::rd_kafka_event_stats(event.0.as_ptr())) };
-                into.push(ProducerEvent::Statistics(
-                    json.unwrap_or_default().into_bytes(),
-                ));
             }
             sys::RD_KAFKA_EVENT_OAUTHBEARER_TOKEN_REFRESH => into.push(ProducerEvent::TokenRefresh),
             _ => {}

@@ -11,8 +11,8 @@ use crate::base::runbook;
 use crate::config::resolved::Partitioners;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    ClientError, DeliveryReport, OutputEnds, Producer, ProducerWaker, PurgeScope, StepError,
-    TokenProvider, client_thread,
+    ClientError, DeliveryReport, OutputEnds, Producer, ProducerWaker, PurgeScope, TokenProvider,
+    client_thread,
 };
 
 /// The max backoff before a producer is replaced.
@@ -145,55 +145,6 @@ impl Producers {
         alone.set_log_level(RDKafkaLogLevel::Emerg);
         Self::create(kind, &alone, false)?.close();
         Ok(())
-    }
-
-    /// Returns the transactional id, if there is one.
-    pub(crate) fn transactional_id(&self) -> Option<&str> {
-        match &self.kind {
-            ProducerKind::Plain => None,
-            ProducerKind::Transactional { id } => Some(id),
-        }
-    }
-
-    /// Sets the transactional id of the next producer.
-    pub(crate) fn set_transactional_id(&mut self, id: String) {
-        self.kind = ProducerKind::Transactional { id };
-    }
-
-    /// Initializes the transactional id, and returns true if no producer has used it before. This fences any earlier
-    /// producer.
-    ///
-    /// # Errors
-    /// When the request times out.
-    pub(crate) fn is_id_unused(&self, within: Duration) -> Result<bool, StepError> {
-        let id = self.transactional_id().unwrap_or_default();
-        self.with_temporary(id, |producer| {
-            producer.init_transactions(within)?;
-            producer.is_id_unused(within)
-        })
-    }
-
-    /// Ends the open transaction of another transactional id, fencing its producer.
-    ///
-    /// # Errors
-    /// When the transaction does not end `within` this time.
-    pub(crate) fn end_transaction_of(&self, id: &str, within: Duration) -> Result<(), StepError> {
-        self.with_temporary(id, |producer| producer.init_transactions(within))
-    }
-
-    /// Creates a producer with this transactional id for one action, and closes it.
-    fn with_temporary<T>(
-        &self,
-        id: &str,
-        act: impl FnOnce(&Producer) -> Result<T, StepError>,
-    ) -> Result<T, StepError> {
-        let token_refresh = self.provider.is_some();
-        let producer = Producer::temporary(&self.config, id, token_refresh);
-        let mut producer = producer.map_err(|error| StepError::client("init", error))?;
-        self.attach_token_provider(&mut producer);
-        let done = act(&producer);
-        producer.close();
-        done
     }
 
     fn attach_token_provider(&self, producer: &mut Producer) {

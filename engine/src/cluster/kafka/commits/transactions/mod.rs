@@ -17,10 +17,8 @@
 //! - `overlap`: offsets that don't wait for the messages' reports
 //! - `rejected_offsets`: which partition a rejection is about, and how much metadata the broker accepts
 //! - `speed`: transactions that take too long
-//! - `id_migration`: the transactional id of earlier releases
 
 mod attempt;
-mod id_migration;
 mod in_doubt;
 mod overlap;
 mod produce;
@@ -80,8 +78,6 @@ impl Transacted {
 /// The thread that runs transactions.
 pub(crate) struct Transactor {
     pub(crate) producers: Producers,
-    /// The transactional id of an earlier release, under which this member may have an open transaction.
-    pub(crate) former: Option<String>,
     /// True if this member may have used the same transactional id before it was restarted.
     pub(crate) is_stable: bool,
     pub(crate) group: GroupClient,

@@ -60,7 +60,6 @@ impl Transactor {
         if self.state.is_initialized {
             return Ok(());
         }
-        self.migrate_id()?;
         let initialized = match self.producers.current() {
             Ok(producer) => producer.init_transactions(self.timeout),
             Err(error) => Err(StepError::client("init", error)),
