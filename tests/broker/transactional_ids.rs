@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use keyway::{Builder, CommitMode, Output, Record};
-use keyway_tests::cluster::Cluster;
+use keyway_tests::cluster::{Cluster, READER, Resource};
 use keyway_tests::wait;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
@@ -95,6 +95,40 @@ fn restart_aborts_own_open_transaction() {
         }
         let _left = leave_transaction_open(&pipeline, &id, Some(50));
         let engine = start(static_copying_builder(&pipeline, instance));
+        until_complete(&engine, 100);
+        drain_and_wait(&engine);
+        assert_each_once(&pipeline.outputs(), 100);
+    }
+}
+
+/// `GROUP-INSTANCE` is the whole id only if the instance has no `-`.
+#[test]
+fn literal_acl_must_match_the_id() {
+    for (instance, is_covered) in [("0", true), ("pod-0", false)] {
+        let pipeline = Pipeline::on(crate::acls::cluster(), 1);
+        let (cluster, group) = (pipeline.cluster, pipeline.group.as_str());
+        pipeline.produce_range(10, 0..100);
+        cluster.grant(Resource::TransactionalId(&format!("{group}-{instance}")));
+        cluster.grant(Resource::Topic(&pipeline.topic));
+        cluster.grant(Resource::OutputTopic(&pipeline.out));
+        cluster.grant(Resource::Group(group));
+        let start_reader = || {
+            let builder = static_copying_builder(&pipeline, instance);
+            start(READER.iter().fold(builder, |builder, (name, value)| {
+                builder.property(name, value)
+            }))
+        };
+        if !is_covered {
+            let engine = start_reader();
+            let ended = wait::until("the member stops", STEP_TIMEOUT, || engine.ended());
+            let error = ended.expect_err("a stop with an error").to_string();
+            assert!(
+                error.contains(&format!("with the prefix `{group}`")),
+                "{error}"
+            );
+            cluster.grant(Resource::TransactionalIds(group));
+        }
+        let engine = start_reader();
         until_complete(&engine, 100);
         drain_and_wait(&engine);
         assert_each_once(&pipeline.outputs(), 100);

@@ -187,6 +187,37 @@ fn transactional_id_acl_error_shows_and_clears() {
     run.stop();
 }
 
+/// An id with a suffix stops its member only if it is denied from the start.
+#[test]
+fn id_that_is_denied_later_is_waited_for() {
+    let world = World::filled(10);
+    world.broker.create_topic(OUTPUT_TOPIC, 1).expect("a topic");
+    let run = world.start(|builder| {
+        builder
+            .property("group.instance.id", "pod-0")
+            .commit_mode(CommitMode::Transactional(Duration::from_millis(100)))
+            .handler(|record: &Record| {
+                Output::copy_of(record, OUTPUT_TOPIC).expect("readable headers")
+            })
+    });
+    run.until_status("the first records", |status| {
+        count::exactly(status.completed, 10)
+    });
+    // The first error is fatal to the producer, whose successor gets the others.
+    let denied = [MockFault::TransactionalIdDenied; 3];
+    world
+        .broker
+        .fail_requests(MockRequest::InitProducerId, &denied);
+    world
+        .broker
+        .fail_requests(MockRequest::TxnOffsetCommit, &denied[..1]);
+    world.produce(10, 10);
+    run.until_status("all complete, and readiness", |status| {
+        count::exactly(status.completed, 20) && status.health.is_ready()
+    });
+    run.stop();
+}
+
 /// A record waits for the commit interval only while outputs use less than a quarter of their capacity. Otherwise this
 /// test would take an hour.
 #[test]

@@ -198,6 +198,8 @@ pub(crate) enum Response {
     KeptAlive(KeepAliveJob),
     /// The broker does not store offset metadata: reading this partition's commit back returned different metadata.
     MetadataNotStored(TopicPartition),
+    /// The member has started without the prefixed ACL that its transactional id needs.
+    TransactionalIdDenied(ClientError),
     /// The start positions of assigned partitions.
     Restored(RestoreResponse),
     /// The response to a causal delivery query.

@@ -13,12 +13,16 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use crate::kafka::ClientError;
+
 /// A member's transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionalId {
     pub(crate) name: String,
     /// True if the id is stable across restarts.
     pub(crate) is_stable: bool,
+    /// The group's name, if the id ends in its length. A literal ACL for `GROUP-INSTANCE` looks right then, but does not match.
+    acl_prefix: Option<String>,
 }
 
 impl TransactionalId {
@@ -27,6 +31,7 @@ impl TransactionalId {
         Self {
             name: name.to_owned(),
             is_stable: true,
+            acl_prefix: None,
         }
     }
 
@@ -40,6 +45,14 @@ impl TransactionalId {
         self
     }
 
+    /// Returns the error that stops a member which is denied this id at its start, if a prefixed ACL is the remedy.
+    pub(crate) fn missing_acl(&self) -> Option<ClientError> {
+        let prefix = self.acl_prefix.as_ref()?;
+        Some(ClientError::transactional_id_unauthorized(
+            &self.name, prefix,
+        ))
+    }
+
     /// Derives the id of a member of this group. With an instance id it is unique and stable across restarts. Without
     /// one, [`TransactionalId::with_random_suffix`] completes it.
     pub(crate) fn of(group: &str, instance: Option<&str>) -> Self {
@@ -47,6 +60,7 @@ impl TransactionalId {
             return Self {
                 name: format!("{group}-"),
                 is_stable: false,
+                acl_prefix: None,
             };
         };
         let plain = format!("{group}-{instance}");
@@ -59,6 +73,7 @@ impl TransactionalId {
         Self {
             name,
             is_stable: true,
+            acl_prefix: (!is_unambiguous).then(|| group.to_owned()),
         }
     }
 }

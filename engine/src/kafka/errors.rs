@@ -188,6 +188,18 @@ impl ClientError {
         Self::about(Failure::of_code(code), Some(topic))
     }
 
+    /// Returns the error for a transactional id that needs an ACL with this prefix.
+    pub(crate) fn transactional_id_unauthorized(id: &str, prefix: &str) -> Self {
+        Self::Denied {
+            what: DeniedWhat::TransactionalId,
+            code: ErrorCode::of(Rd::RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED as i32),
+            text: format!(
+                "this member's is `{id}`. Grant Write on the transactional ids with the prefix `{prefix}`: \
+                 `kafka-acls --add --allow-principal USER --operation Write --transactional-id {prefix} --resource-pattern-type prefixed`"
+            ),
+        }
+    }
+
     /// Returns the error for offsets that an older, timed-out commit may still overwrite.
     pub(crate) fn commit_in_doubt() -> Self {
         Self::of(Failure {

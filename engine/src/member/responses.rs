@@ -43,6 +43,9 @@ impl<C: Cluster> Member<C> {
                         .on_metadata_not_stored(&mut self.core, &self.cx, partition, now);
                 self.stop_on_error(result, now);
             }
+            Response::TransactionalIdDenied(error) => {
+                self.stop_without_commit(StopReason::Client(error), now);
+            }
             Response::Restored(response) if response.id == PRE_JOIN_ID => {
                 self.on_initial_metadata(response.failure, now);
             }

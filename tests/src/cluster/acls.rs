@@ -60,6 +60,10 @@ pub enum Resource<'a> {
     Group(&'a str),
     /// The transactional ids with this prefix. Their ACL is WRITE.
     TransactionalIds(&'a str),
+    /// Exactly this transactional id. Its ACL is WRITE.
+    TransactionalId(&'a str),
+    /// A topic for outputs. Its ACL is WRITE.
+    OutputTopic(&'a str),
 }
 
 impl Cluster {
@@ -99,16 +103,22 @@ impl Cluster {
             rd_kafka_ResourceType_t as Type,
         };
         let (kind, name) = match resource {
-            Resource::Topic(name) => (Type::RD_KAFKA_RESOURCE_TOPIC, name),
+            Resource::Topic(name) | Resource::OutputTopic(name) => {
+                (Type::RD_KAFKA_RESOURCE_TOPIC, name)
+            }
             Resource::Group(name) => (Type::RD_KAFKA_RESOURCE_GROUP, name),
-            Resource::TransactionalIds(prefix) => {
-                (Type::RD_KAFKA_RESOURCE_TRANSACTIONAL_ID, prefix)
+            Resource::TransactionalIds(name) | Resource::TransactionalId(name) => {
+                (Type::RD_KAFKA_RESOURCE_TRANSACTIONAL_ID, name)
             }
         };
         let (pattern, operation) = match resource {
             Resource::Topic(_) | Resource::Group(_) => (
                 Pattern::RD_KAFKA_RESOURCE_PATTERN_LITERAL,
                 Operation::RD_KAFKA_ACL_OPERATION_READ,
+            ),
+            Resource::TransactionalId(_) | Resource::OutputTopic(_) => (
+                Pattern::RD_KAFKA_RESOURCE_PATTERN_LITERAL,
+                Operation::RD_KAFKA_ACL_OPERATION_WRITE,
             ),
             Resource::TransactionalIds(_) => (
                 Pattern::RD_KAFKA_RESOURCE_PATTERN_PREFIXED,

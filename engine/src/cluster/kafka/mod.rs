@@ -231,6 +231,8 @@ impl KafkaThreads<'_> {
         };
         let client = &settings.client.client;
         let transactor = Transactor {
+            missing_acl: id.missing_acl(),
+            stops: self.responses.map(Response::TransactionalIdDenied),
             producers: Producers::new(
                 ProducerKind::Transactional { id: id.name },
                 client.clone(),

@@ -80,6 +80,9 @@ pub(crate) struct Transactor {
     pub(crate) producers: Producers,
     /// True if this member may have used the same transactional id before it was restarted.
     pub(crate) is_stable: bool,
+    /// The error that stops the member if its id is denied, until the id has been initialized once.
+    pub(crate) missing_acl: Option<ClientError>,
+    pub(crate) stops: Replies<ClientError>,
     pub(crate) group: GroupClient,
     pub(crate) commit_builder: CommitBuilder,
     /// The timeout of one request to a coordinator.

@@ -9,7 +9,7 @@ use super::{Transactor, WARN_INTERVAL};
 use crate::base::runbook;
 use crate::cluster::kafka::commits::{classify, count_rejection};
 use crate::cluster::owned::AssignmentId;
-use crate::kafka::{ClientError, NotSent, StepError, TransactionMember};
+use crate::kafka::{ClientError, DeniedWhat, NotSent, StepError, TransactionMember};
 
 /// Why no transaction can begin.
 pub(super) enum NotInitialized {
@@ -64,6 +64,7 @@ impl Transactor {
             Ok(producer) => producer.init_transactions(self.timeout),
             Err(error) => Err(StepError::client("init", error)),
         };
+        self.stop_if_denied_at_start(&initialized);
         let is_retriable = |error: &StepError| error.error.is_transient() && !error.is_hung();
         match &initialized {
             Ok(()) => self.state.is_initialized = true,
@@ -72,6 +73,19 @@ impl Transactor {
             Err(_) => self.discard_producer(),
         }
         initialized
+    }
+
+    /// An ACL that is revoked later may come back, so the member then waits for it.
+    fn stop_if_denied_at_start(&mut self, initialized: &Result<(), StepError>) {
+        match initialized {
+            Ok(()) => self.missing_acl = None,
+            Err(failed) if failed.error.denied_what() == Some(&DeniedWhat::TransactionalId) => {
+                if let Some(error) = self.missing_acl.take() {
+                    self.stops.send(error);
+                }
+            }
+            Err(_) => {}
+        }
     }
 
     pub(super) fn discard_producer(&mut self) {
