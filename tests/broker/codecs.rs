@@ -84,7 +84,7 @@ fn outputs_and_dead_letters_are_compressed() {
         let (out, dead) = (small_topic(cluster), small_topic(cluster));
         let to = out.clone();
         let builder = Keyway::builder(cluster.client())
-            .group(&cluster.unique("g"))
+            .group(cluster.unique("g"))
             .topics([&source])
             .start_at(StartAt::Earliest)
             .commit_mode(mode(interval))

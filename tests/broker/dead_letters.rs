@@ -131,7 +131,7 @@ fn dead_letter_all(cluster: &Cluster, topic: &str, dead: DeadLetters, records: u
 /// Starts an engine that dead-letters every record.
 fn dead_lettering(cluster: &Cluster, topic: &str, dead: DeadLetters) -> Engine {
     Keyway::builder(cluster.client())
-        .group(&cluster.unique("g"))
+        .group(cluster.unique("g"))
         .topics([topic.to_owned()])
         .start_at(StartAt::Earliest)
         .handler(|_: &Record| Outcome::Failed(Failure::dead_letter("it is bad")))

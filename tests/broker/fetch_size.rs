@@ -42,7 +42,7 @@ fn append(cluster: &Cluster, topic: &str, codec: &str, records: u32) {
 
 fn builder(cluster: &Cluster, proxy: &Proxy, topics: &[&str]) -> Builder {
     Keyway::builder(client(&proxy.address()))
-        .group(&cluster.unique("group"))
+        .group(cluster.unique("group"))
         .topics(topics.iter().copied())
         .start_at(StartAt::Earliest)
         .handler(|_: &Record| {})

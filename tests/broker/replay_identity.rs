@@ -24,7 +24,7 @@ fn bookings(form: fn(String) -> DeadLetters, replays: &[&[&str]]) -> usize {
     );
     let (sender, origins) = channel();
     let engine = Keyway::builder(cluster.client())
-        .group(&cluster.unique("g"))
+        .group(cluster.unique("g"))
         .topics([topic.clone()])
         .start_at(StartAt::Earliest)
         .handler(move |record: &Record| {

@@ -210,7 +210,7 @@ fn engine_works_at_max_concurrency() {
     .enumerate()
     {
         println!("{number}");
-        let run = Run::of(change(world.builder().group(&format!("calls-{number}"))));
+        let run = Run::of(change(world.builder().group(format!("calls-{number}"))));
         run.until_done(1);
         run.stop();
     }

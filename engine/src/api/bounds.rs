@@ -1,7 +1,4 @@
-//! Trait bounds of the builder's methods. They only exist for their compile errors and for flexible arguments, and users
-//! never name them.
-
-use std::ops::Deref;
+//! Trait bounds of the builder's methods. They only exist for their compile errors, and users never name them.
 
 use crate::api::outcome::{BatchOutcome, Outcome};
 
@@ -30,37 +27,3 @@ pub trait BatchHandlerResult: Into<BatchOutcome> {}
 
 #[diagnostic::do_not_recommend]
 impl<T: Into<BatchOutcome>> BatchHandlerResult for T {}
-
-/// A group id: a `String`, a `&str`, or a reference that coerces to one.
-///
-/// Earlier releases took `&str`, so `Into<String>` or `AsRef<str>` would reject arguments such as `&Arc<String>`. `Via`
-/// only keeps the implementations from overlapping.
-#[diagnostic::on_unimplemented(message = "a group id is a `String` or a `&str`, not `{Self}`")]
-pub trait GroupId<Via> {
-    /// Returns the text.
-    fn into_group_id(self) -> String;
-}
-
-impl GroupId<()> for String {
-    fn into_group_id(self) -> String {
-        self
-    }
-}
-
-impl GroupId<()> for &str {
-    fn into_group_id(self) -> String {
-        self.to_owned()
-    }
-}
-
-impl<T: Deref<Target: AsRef<str>> + ?Sized> GroupId<&T> for &T {
-    fn into_group_id(self) -> String {
-        T::deref(self).as_ref().to_owned()
-    }
-}
-
-impl<T: AsRef<str> + ?Sized> GroupId<()> for &mut T {
-    fn into_group_id(self) -> String {
-        T::as_ref(self).to_owned()
-    }
-}

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use keyway::decode::{Decode, Utf8};
@@ -261,22 +261,15 @@ fn batch_handler_returns_a_result_for_each_record() {
     );
 }
 
-/// Everything but the first was accepted by earlier releases.
 #[test]
 fn group_takes_any_text() {
-    static LAZY: LazyLock<String> = LazyLock::new(|| "g".to_owned());
-    let (owned, shared, slice) = (
-        String::from("g"),
-        Arc::new(String::from("g")),
-        Arc::<str>::from("g"),
-    );
+    let (owned, slice) = (String::from("g"), Arc::<str>::from("g"));
     let builder = || base_builder().handler(|_| ());
     for builder in [
-        builder().group(owned.clone()),
+        builder().group("g"),
         builder().group(&owned),
-        builder().group(&shared),
-        builder().group(&slice),
-        builder().group(&LAZY),
+        builder().group(owned),
+        builder().group(slice),
     ] {
         assert!(
             TestCluster::new()

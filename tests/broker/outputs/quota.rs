@@ -31,7 +31,7 @@ fn written_under_quota(mode: CommitMode) -> u64 {
     let to = out.clone();
     let builder = Keyway::builder(cluster.client())
         .property("client.id", &client_id)
-        .group(&cluster.unique("g"))
+        .group(cluster.unique("g"))
         .topics([topic])
         .start_at(StartAt::Earliest)
         .commit_mode(mode)

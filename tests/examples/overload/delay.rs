@@ -36,7 +36,7 @@ pub(crate) fn run() {
     let min_age = Arc::new(AtomicI64::new(i64::MAX));
     let for_handler = Arc::clone(&min_age);
     let builder = Keyway::builder(cluster.client())
-        .group(&cluster.unique("group"))
+        .group(cluster.unique("group"))
         .topics([&topic])
         .start_at(StartAt::Earliest);
     let builder = builder

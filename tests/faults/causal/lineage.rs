@@ -100,7 +100,7 @@ fn start_services(
     [orders, effects, closings, unread, _]: &[String; 5],
 ) -> Vec<Engine> {
     let plain = |topic: &str| {
-        let builder = Keyway::builder(cluster.client()).group(&cluster.unique("service"));
+        let builder = Keyway::builder(cluster.client()).group(cluster.unique("service"));
         builder.topics([topic]).start_at(StartAt::Earliest)
     };
     let writer =

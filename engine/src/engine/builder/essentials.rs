@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use super::Builder;
-use crate::api::bounds::{GroupId, HandlerResult};
+use crate::api::bounds::HandlerResult;
 use crate::api::dead_letters::DeadLetters;
 use crate::api::record::Record;
 use crate::config::circuit_breaker::Circuit;
@@ -15,8 +15,8 @@ use crate::kafka::check_builder_property;
 /// # What most services need
 impl Builder {
     /// Sets the consumer group. Required, here or as the property `group.id`.
-    pub fn group<Via>(self, group: impl GroupId<Via>) -> Self {
-        self.property("group.id", &group.into_group_id())
+    pub fn group(self, group: impl AsRef<str>) -> Self {
+        self.property("group.id", group.as_ref())
     }
 
     /// Adds topics to consume with the default route. One that begins with `^` is a pattern; see
