@@ -54,7 +54,6 @@ fn invalid_options_exit_with_2() {
         "group inspect --brokers ADDRESS --group g --watch 0s",
         "group reset --brokers ADDRESS --group g --yes",
         "group reset --brokers ADDRESS --group g --to-earliest --to-latest",
-        "group reset --brokers ADDRESS --group g --to-earliest --dry-run --yes",
         "group park --brokers ADDRESS --group g",
         "dead-letters replay --brokers ADDRESS --topic t --no-commit",
         "dead-letters replay --brokers ADDRESS --topic t --error=",

@@ -10,7 +10,7 @@ use keyway::rdkafka::{Offset, TopicPartitionList};
 use keyway::testing::MockBroker;
 use tempfile::NamedTempFile;
 
-use crate::common::{Run, count_events, keyway, output, run_json, run_stderr, unresponsive_port};
+use crate::common::{Run, count_events, output, run_stderr, unresponsive_port};
 
 fn temp_file(text: &str) -> NamedTempFile {
     let mut file = NamedTempFile::new().unwrap();
@@ -31,7 +31,6 @@ fn accepts_option_aliases() {
         "run --command-config f",
         "group inspect --bootstrap-server ADDRESS --group g --command-config f",
         "group describe -b ADDRESS -G g -F f",
-        "group inspect -b ADDRESS g",
         "group scrub -b ADDRESS -G g -t orders -t payments",
         "group complete -b ADDRESS -G g -t orders --partition 0 --offset 1",
         "dead-letters list -b ADDRESS -t dead",
@@ -61,7 +60,7 @@ fn foreign_subcommands_get_advice() {
     for (line, expected) in [
         ("group ls", "--brokers is missing"),
         (
-            "group reset-offsets -G g --to-earliest --all-topics --execute",
+            "group reset-offsets -G g --to-earliest --execute",
             "--brokers is missing",
         ),
         ("group delete -G g", "--delete"),
@@ -72,14 +71,6 @@ fn foreign_subcommands_get_advice() {
         assert_eq!(code, Some(2), "{line}: {text}");
         assert!(text.contains(expected), "{line}: {text}");
     }
-}
-
-#[test]
-fn group_may_be_positional() {
-    let (_port, address) = unresponsive_port();
-    let line = format!("group describe g1 -b {address} --timeout 500ms");
-    let (code, response) = run_json(&mut keyway(&line));
-    assert_eq!((code, &response["error"]["name"]), (1, &"no_answer".into()));
 }
 
 /// Properties of a Java consumer, as found in its documentation and its startup log.

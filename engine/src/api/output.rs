@@ -146,20 +146,6 @@ impl Output {
         self
     }
 
-    /// Adds the headers of a map, sorted by name, so that equal maps make equal records.
-    #[must_use]
-    pub fn header_map<N: Into<Vec<u8>>, V: Into<Vec<u8>>>(
-        mut self,
-        headers: impl IntoIterator<Item = (N, V)>,
-    ) -> Self {
-        let first = self.headers.len();
-        let headers = headers.into_iter();
-        self.headers
-            .extend(headers.map(|(name, value)| (name.into(), Some(value.into()))));
-        self.headers[first..].sort();
-        self
-    }
-
     /// Appends all headers of a record. `__key_schema_id` and `__value_schema_id` are sent only if the output has the
     /// record's key or value, since readers would decode other bytes with the wrong schema. `keyway.origin` and
     /// `keyway.replay` are never sent, however they were added, since an output has an [origin](Record::origin) of its own.
@@ -297,18 +283,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn header_list_keeps_order_and_map_sorts() {
+    fn header_list_keeps_order() {
         let output = Output::to("t")
             .headers([("b", Some("1")), ("a", None), ("b", Some("2"))])
-            .header_map([("z", "3"), ("c", "4")])
             .null_header("a");
         let headers = output.raw_headers();
-        let expected: [RawHeader<'_>; 6] = [
+        let expected: [RawHeader<'_>; 4] = [
             (b"b", Some(b"1")),
             (b"a", None),
             (b"b", Some(b"2")),
-            (b"c", Some(b"4")),
-            (b"z", Some(b"3")),
             (b"a", None),
         ];
         assert_eq!(headers, expected);

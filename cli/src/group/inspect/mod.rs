@@ -40,10 +40,6 @@ pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
 
-    /// Same as --group
-    #[arg(value_name = "GROUP", hide = true, conflicts_with = "group")]
-    named: Option<String>,
-
     /// Show only this topic. May be repeated [default: all topics in which the group has a commit]
     #[arg(long = "topic", value_name = "TOPIC", short_alias = 't', num_args = 1.., value_delimiter = ',')]
     topics: Vec<String>,
@@ -86,10 +82,7 @@ struct Report {
 }
 
 pub(super) fn inspect(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
-    let group = match &args.named {
-        Some(group) => args.target.open_named(group, OpenTransactions::LookPast),
-        None => args.target.open(None, OpenTransactions::LookPast),
-    }?;
+    let group = args.target.open(None, OpenTransactions::LookPast)?;
     let code = query_and_print(&group, args, json)?;
     let Some(every) = args.watch else {
         return Ok(code);

@@ -39,14 +39,6 @@ pub(crate) struct Args {
     #[arg(long = "topic", value_name = "TOPIC[:P,..]", short_alias = 't', num_args = 1.., value_parser = Scope::parse)]
     scopes: Vec<Scope>,
 
-    /// The default; accepted for compatibility with kafka-consumer-groups
-    #[arg(long, hide = true, conflicts_with = "scopes")]
-    all_topics: bool,
-
-    /// The default; accepted for compatibility with kafka-consumer-groups
-    #[arg(long, hide = true, conflicts_with = "yes")]
-    dry_run: bool,
-
     /// Write the change. Without this option nothing is changed
     #[arg(long, alias = "execute")]
     yes: bool,

@@ -59,7 +59,7 @@ impl Rate {
     }
 
     /// The rate in records a second, rounded down.
-    pub const fn records_per_second(self) -> u32 {
+    const fn records_per_second(self) -> u32 {
         (self.per_minute / SECONDS_PER_MINUTE) as u32
     }
 
