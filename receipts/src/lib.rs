@@ -24,7 +24,7 @@ pub use self::executor::{Executor, classify};
 /// One SQL statement that installs or upgrades the tables and functions. A first install uses the schema `keyway` if that is on
 /// the `search_path`, and otherwise the path's first.
 ///
-/// Several members may run it at once, and beside members of an earlier release. If the schema is current or newer, it changes
+/// Several members may run it at once, and beside members of the last release. If the schema is current or newer, it changes
 /// nothing and needs no privileges. A role that may not upgrade an older schema gets a warning, and its records wait for the upgrade.
 pub const SCHEMA: &str = include_str!("schema.sql");
 

@@ -1,5 +1,4 @@
--- Version 4 of Keyway's receipts. Members of 0.1.5 (version 1) call `claim`, `claim_batch` and `prune`. Those of 0.1.6 (version 2)
--- call `keyway_receipts` with fewer arguments.
+-- Version 4 of Keyway's receipts. Members call only `keyway_receipts`.
 --
 -- A record has been applied if it has a receipt, or lies in a range that its group has read and committed. Pruning extends the
 -- ranges, and deletes the receipts inside them.
@@ -98,7 +97,7 @@ END LOOP;
 -- Claiming
 
 -- Fails with a serialization error if a range has changed after the transaction's snapshot: ON CONFLICT then finds a row that it
--- can't see. Shared locks starve the pruner. They stay for older members, whose records would pay an attempt for each such error.
+-- can't see. Shared locks starve the pruner, so an optimistic claim takes none.
 CREATE OR REPLACE FUNCTION lock_floors(logs text[]) RETURNS void AS $$
     INSERT INTO floors SELECT DISTINCT unnest(logs), 0 ORDER BY 1 ON CONFLICT DO NOTHING;
     SELECT FROM floors WHERE log = ANY (logs) AND current_setting('keyway.optimistic', true) IS DISTINCT FROM 'on' FOR SHARE;
@@ -168,7 +167,7 @@ CREATE OR REPLACE FUNCTION is_receipts_history(confirmed text) RETURNS boolean A
     SELECT starts_with(confirmed || '/', receipts_history() || '/');
 $$ LANGUAGE sql;
 
--- Gives a name to a group if it has none. Members of version 1 pass no group.
+-- Gives a name to a group if it has none. Without a group, it only records the history.
 CREATE OR REPLACE FUNCTION register_receipts(of_name text, of_group text) RETURNS receipt_names AS $$
 DECLARE
     entry receipt_names;
@@ -232,11 +231,6 @@ BEGIN
     DELETE FROM receipt_outputs WHERE log = of_log AND kafka_offset >= low AND kafka_offset < high;
 END $$ LANGUAGE plpgsql;
 
-CREATE OR REPLACE FUNCTION prune_receipts(of_log text, low bigint, high bigint) RETURNS void AS $$
-BEGIN
-    PERFORM delete_receipts(of_log, added.low, added.high) FROM add_receipt_range(of_log, low, high) AS added;
-END $$ LANGUAGE plpgsql;
-
 -- Prunes what an assignment has read and committed. Returns null if the database may lack some of that. Otherwise returns the
 -- range's start and end, the last confirmation, where the next deletion can resume, and whether the range is new.
 --
@@ -275,24 +269,6 @@ BEGIN
     ];
 END $$ LANGUAGE plpgsql;
 
--- For members of version 2.
-CREATE OR REPLACE FUNCTION commit_receipts(of_name text, of_log text, of_partition text, low bigint, high bigint, log_start bigint)
-RETURNS text AS $$
-    SELECT CASE WHEN prune_committed_receipts(of_name, of_log, of_partition, low, high, log_start, NULL, NULL) IS NULL THEN 'restored' ELSE 'pruned' END;
-$$ LANGUAGE sql;
-
--- For members of version 1, whose commits cover from 0.
-CREATE OR REPLACE FUNCTION prune(of_log text, committed bigint) RETURNS void AS $$
-DECLARE
-    of_name text := regexp_replace(of_log, '/[^/]*/[^/]*$', '');
-BEGIN
-    IF NOT is_receipts_history((register_receipts(of_name, NULL)).history) THEN
-        RAISE 'the database has failed over or was restored: reset the group to its floors, then run SELECT confirm_receipts(%)',
-            quote_literal(of_name);
-    END IF;
-    PERFORM prune_receipts(of_log, 0, committed);
-END $$ LANGUAGE plpgsql;
-
 -- For operators
 
 -- Returns the commands that reset a stopped group to what this database has.
@@ -315,7 +291,7 @@ END $$ LANGUAGE plpgsql;
 -- Where functions are not public by default, the callers of the old ones need the new ones too.
 FOR role_id IN
     SELECT DISTINCT grantee FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
-    WHERE oid IN ('claim(text, bigint)'::regprocedure, 'prune_receipts(text, bigint, bigint)'::regprocedure)
+    WHERE oid IN ('claim(text, bigint)'::regprocedure, to_regprocedure('prune_receipts(text, bigint, bigint)'))
 LOOP
     EXECUTE 'GRANT EXECUTE ON FUNCTION add_receipt_range(text, bigint, bigint), delete_receipts(text, bigint, bigint), '
         'prune_committed_receipts(text, text, text, bigint, bigint, bigint, bigint, bigint), '
@@ -396,10 +372,9 @@ BEGIN
         SELECT * FROM unnest(request[2 : size + 1], request[size + 2 : 2 * size + 1]::bigint[], request[2 * size + 2 :]);
         RETURN '{}';
     WHEN 'register' THEN
-        -- Version 2 ignores the request for its version, and no group has an empty name.
-        RETURN (register_receipts(request[2], request[3])).groups
-            || CASE request[4] WHEN 'version' THEN ARRAY['', receipts_version()::text, current_setting('transaction_isolation')] END;
-    -- For members of version 3.
+        -- No group has an empty name.
+        RETURN (register_receipts(request[2], request[3])).groups || ARRAY['', receipts_version()::text, current_setting('transaction_isolation')];
+    -- For members of 0.1.8.
     WHEN 'is_restored' THEN
         RETURN ARRAY[(
             NOT is_receipts_history((register_receipts(request[2], NULL)).history)
@@ -410,12 +385,6 @@ BEGIN
         -- The member has written to another history than the confirmed one, and is back on that: those writes are missing.
         IF request[8] <> '' AND is_receipts_history(request[8]) THEN
             UPDATE receipt_names SET history = 'failback' WHERE name = request[2] AND history = request[8];
-        END IF;
-        IF cardinality(request) = 8 THEN
-            RETURN ARRAY[
-                commit_receipts(request[2], request[3], request[4], request[5]::bigint, request[6]::bigint, request[7]::bigint),
-                (register_receipts(request[2], NULL)).history
-            ];
         END IF;
         -- The ranges are this log's, the member's latest, and the inherited ones. The mark tells all other members, and outlasts this one.
         ranges := request[9 : 12] || ''::text || request[13 : 16] || ''::text || request[19 :];

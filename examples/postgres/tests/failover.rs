@@ -11,7 +11,7 @@ use crate::fixture::{ACCOUNTS, Ledger, for_each_handler};
 use crate::handlers::BALANCES;
 use crate::member::{Handler, Member};
 use crate::roles::create_service_role;
-use crate::schema::{SCHEMA_0_1_7, Schema, Session};
+use crate::schema::{SCHEMA_0_1_7, Schema, Session, prune};
 use crate::service::Variant;
 
 const TROUBLE: &str = "trouble database_restored: ";
@@ -129,11 +129,12 @@ fn role_with_more_privileges_can_confirm() {
     let server = Postgres::dedicated();
     let schema = Schema::create(&server);
     create_service_role(&schema);
-    let result = schema.query(
+    let result = schema.query(&format!(
         "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC; SELECT register_receipts('n', 'g'), confirm_receipts('n');
-         SET ROLE service; SELECT commit_receipts('n', 'a', 't:0', 0, 5, 0)",
-    );
-    assert_eq!(result[1], "pruned");
+         SET ROLE service; {}",
+        prune(0, 5, 0, 0..0)
+    ));
+    assert!(result[1].starts_with("{pruned,"), "{result:?}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::thread;
 use keyway_receipts::SCHEMA;
 use keyway_tests::postgres::Postgres;
 
-use crate::schema::{SCHEMA_0_1_5, SCHEMA_0_1_6, SCHEMA_0_1_7, Schema};
+use crate::schema::{SCHEMA_0_1_5, SCHEMA_0_1_6, SCHEMA_0_1_7, SCHEMA_0_1_8, Schema, prune};
 
 #[test]
 fn members_install_at_once() {
@@ -57,7 +57,7 @@ fn upgrade_by_another_role_keeps_access() {
     let name = &schema.name;
     schema.query(&format!(
         "CREATE ROLE {name}; GRANT USAGE ON SCHEMA {name} TO {name}; GRANT ALL ON receipts, floors TO {name};
-         {SCHEMA} SET ROLE {name}; {SCHEMA} SELECT prune('a', 5)"
+         {SCHEMA} SET ROLE {name}; {SCHEMA} {}", prune(0, 5, 0, 0..0)
     ));
     assert_eq!(
         schema.query("SELECT claim('a', 4) UNION ALL SELECT claim('a', 5)"),
@@ -77,4 +77,37 @@ fn applications_overloads_and_renames_work() {
          SELECT keyway_receipts('{{claim,a,1}}')"
     ));
     assert_eq!(rows, ["{new}"]);
+}
+
+/// The requests are all that a member of 0.1.8 sends. It also runs its own schema at each start.
+#[test]
+fn last_release_gets_the_same_responses() {
+    let (last, _) = SCHEMA_0_1_8.split_once("CREATE TABLE accounts").unwrap();
+    let responses = |tables: &[&str]| {
+        let schema = Schema::with_tables(Postgres::shared(), &tables.concat());
+        let requests = [
+            "register,n,g,version",
+            "is_restored,n,\"\",0,0,0,0",
+            "claim,a,1",
+            "claim_optimistically,a,a,1,2",
+            "store,a,2,[1]",
+            "claim_optimistically,a,2",
+            "prune,n,a,t:0,0,3,0,\"\",\"\",0,0,0,\"\",0,0,0,0",
+            "prune,n,a,t:0,0,3,0,\"\",a,0,3,0,a,0,3,0,3,a.progress",
+            "claim,a,a,2,3",
+            "is_restored,n,a,0,9,0,3600000",
+        ];
+        // Each schema has its own history.
+        requests.map(|request| {
+            schema.query(&format!(
+                "SELECT array_remove(keyway_receipts('{{{request}}}'), receipts_history())"
+            ))
+        })
+    };
+    let expected = responses(&[last]);
+    for tables in [[SCHEMA, last], [last, SCHEMA]] {
+        let found = responses(&tables);
+        assert_eq!(found[0], [r#"{g,"",4,"read committed"}"#]);
+        assert_eq!(found[1..], expected[1..]);
+    }
 }

@@ -1,17 +1,9 @@
-//! What a prune costs, and what it waits for. In each test, the request of 0.1.6 or its schema is the control.
+//! What a prune costs, and what it waits for. The controls are a claim that locks, and the schema of 0.1.6.
 
 use keyway_receipts::SCHEMA;
 use keyway_tests::postgres::Postgres;
 
-use crate::schema::{SCHEMA_0_1_6, Schema};
-
-/// Returns the statement that prunes from `low` to `high`, after a prune that has covered `last`.
-fn prune(low: u32, high: u32, log_start: u32, last: std::ops::Range<u32>) -> String {
-    let (start, end) = (last.start, last.end);
-    format!(
-        "SELECT keyway_receipts('{{prune,n,a,t:0,{low},{high},{log_start},\"\",a,{start},{end},0,a,0,0,0,{end}}}')"
-    )
-}
+use crate::schema::{SCHEMA_0_1_6, Schema, prune};
 
 #[test]
 fn open_claim_does_not_block_a_prune() {

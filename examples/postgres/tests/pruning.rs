@@ -5,7 +5,7 @@ use std::thread;
 use keyway_tests::postgres::Postgres;
 use tokio_postgres::error::SqlState;
 
-use crate::schema::Schema;
+use crate::schema::{Schema, prune, prune_range};
 
 use Claim::{Duplicate, Retry, Skip};
 
@@ -39,7 +39,7 @@ fn race(
     ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"].map(|level| {
         schema.query("DELETE FROM floors; DELETE FROM receipts; DELETE FROM receipt_ranges");
         if has_floor {
-            schema.query(&format!("SELECT prune_receipts('log', {start}, 2)"));
+            schema.query(&prune_range("log", start, 2));
         }
         let begin = format!("BEGIN ISOLATION LEVEL {level}");
         let first = owner.query(&format!("{begin}; {claim}; COMMIT")).unwrap();
@@ -52,7 +52,7 @@ fn race(
             .query(&format!("{begin}; SELECT pg_backend_pid()"))
             .unwrap()[0];
         owner
-            .query(&format!("BEGIN; SELECT prune_receipts('log', {start}, 6)"))
+            .query(&format!("BEGIN; {}", prune_range("log", start, 6)))
             .unwrap();
         let resume = || zombie.query(&format!("{claim}; COMMIT"));
         let result = thread::scope(|scope| {
@@ -127,7 +127,9 @@ fn floor_only_rises_and_covers_only_its_log() {
     ] {
         let schema = Schema::create(Postgres::shared());
         schema.query("SELECT claim('a', 9), claim('a', 10), claim('b', 3)");
-        schema.query("SELECT prune('a', 10), prune('a', 4), prune('c', 7)");
+        for (log, committed) in [("a", 10), ("a", 4), ("c", 7)] {
+            schema.query(&prune_range(log, 0, committed));
+        }
         let claimed = schema.query(&format!("SELECT log || number FROM {claimed} ORDER BY 1"));
         assert_eq!(claimed, ["a11", "b4", "c7"]);
     }
@@ -138,7 +140,7 @@ fn backlog_is_pruned_in_steps() {
     let schema = Schema::create(Postgres::shared());
     schema.query("SELECT claim_batch('{a,a,a,a}', '{1,100000,100001,900000}')");
     for remaining in ["2", "1", "0"] {
-        schema.query("SELECT prune('a', 1000000)");
+        schema.query(&prune(0, 1_000_000, 0, 0..0));
         assert_eq!(schema.query("SELECT count(*) FROM receipts"), [remaining]);
     }
 }
@@ -155,7 +157,7 @@ fn ranges_match_a_model() {
             let high = OFFSETS.min(low + random.usize(..8));
             applied[low..high].fill(true);
             schema.query(&if random.bool() {
-                format!("SELECT prune_receipts('{seed}', {low}, {high})")
+                prune_range(seed, low, high)
             } else {
                 format!("SELECT claim('{seed}', n) FROM generate_series({low}, {high} - 1) AS n")
             });
@@ -175,9 +177,7 @@ fn ranges_match_a_model() {
 fn gap_closes_when_full_or_deleted() {
     let schema = Schema::create(Postgres::shared());
     let floor_after = |low, high, log_start| {
-        schema.query(&format!(
-            "SELECT commit_receipts('n', 'a', 't:0', {low}, {high}, {log_start})"
-        ));
+        schema.query(&prune(low, high, log_start, 0..0));
         schema.query("SELECT floor || ' ' || (SELECT count(*) FROM receipts) FROM floors")
     };
     schema.query("SELECT claim('a', n) FROM generate_series(0, 19) AS n WHERE n <> 12");

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::TIMEOUT;
 use crate::handlers::{BALANCES, set_up, start, until_completed};
-use crate::schema::{RUNTIME, SCHEMA_0_1_5, SCHEMA_0_1_6, SCHEMA_0_1_7, Schema};
+use crate::schema::{RUNTIME, SCHEMA_0_1_5, SCHEMA_0_1_6, SCHEMA_0_1_7, SCHEMA_0_1_8, Schema};
 
 const ROWS: &str = include_str!("../../../compat/stored/0.1.5/postgres-rows.sql");
 
@@ -219,32 +219,6 @@ fn receipts_of_0_1_7_return_their_outputs() {
     assert_outputs_are_returned(SCHEMA_0_1_7, ROWS_0_1_7, TOPIC_ID_0_1_7);
 }
 
-/// A member of 0.1.7 that runs through the upgrade sends the progress counter and the confirmation that it has seen last.
-#[test]
-fn member_of_0_1_7_still_detects_restores() {
-    let schema = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_7);
-    schema.query(ROWS_0_1_7);
-    // The rows come from another server, and `confirm_receipts` would replace the stored confirmation.
-    schema.query("UPDATE receipt_names SET history = receipts_history()");
-    schema.query(keyway_receipts::SCHEMA);
-    let (log, age_ms) = (
-        format!("ledger/{TOPIC_ID_0_1_7}/0.progress"),
-        TIMEOUT.as_millis(),
-    );
-    for (counter, confirmed_at, is_restored) in [
-        (1, CONFIRMED_AT, false),
-        (2, CONFIRMED_AT, true),
-        (2, CONFIRMED_AT - 1, false),
-    ] {
-        let request = format!("is_restored,ledger,{log},0,{counter},{confirmed_at},{age_ms}");
-        assert_eq!(
-            schema.query(&format!("SELECT unnest(keyway_receipts('{{{request}}}'))")),
-            [is_restored.to_string()],
-            "{request}"
-        );
-    }
-}
-
 /// Both replays are of one record. Without its mark the first would be applied, and the second skipped as a copy.
 #[test]
 fn replay_of_0_1_7_that_had_outputs_is_skipped() {
@@ -266,10 +240,34 @@ fn replay_of_0_1_7_that_had_outputs_is_skipped() {
 
 // ---- 0.1.8 ----
 
-const SCHEMA_0_1_8: &str = include_str!("../../../compat/stored/0.1.8/postgres-schema.sql");
-
 /// 0.1.8 has other functions than 0.1.7, which write the same rows.
 #[test]
 fn receipts_of_0_1_8_return_their_outputs() {
     assert_outputs_are_returned(SCHEMA_0_1_8, ROWS_0_1_7, TOPIC_ID_0_1_7);
+}
+
+/// A member of 0.1.8 that runs through the upgrade sends the progress counter and the confirmation that it has seen last.
+#[test]
+fn member_of_0_1_8_still_detects_restores() {
+    let schema = Schema::with_tables(Postgres::shared(), SCHEMA_0_1_8);
+    schema.query(ROWS_0_1_7);
+    // The rows come from another server, and `confirm_receipts` would replace the stored confirmation.
+    schema.query("UPDATE receipt_names SET history = receipts_history()");
+    schema.query(keyway_receipts::SCHEMA);
+    let (log, age_ms) = (
+        format!("ledger/{TOPIC_ID_0_1_7}/0.progress"),
+        TIMEOUT.as_millis(),
+    );
+    for (counter, confirmed_at, is_restored) in [
+        (1, CONFIRMED_AT, false),
+        (2, CONFIRMED_AT, true),
+        (2, CONFIRMED_AT - 1, false),
+    ] {
+        let request = format!("is_restored,ledger,{log},0,{counter},{confirmed_at},{age_ms}");
+        assert_eq!(
+            schema.query(&format!("SELECT unnest(keyway_receipts('{{{request}}}'))")),
+            [is_restored.to_string()],
+            "{request}"
+        );
+    }
 }

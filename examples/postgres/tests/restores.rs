@@ -14,7 +14,7 @@ use keyway_tests::wait;
 
 use crate::TIMEOUT;
 use crate::handlers::{BALANCES, set_up, start};
-use crate::schema::{RUNTIME, SCHEMA_0_1_7, Schema};
+use crate::schema::{RUNTIME, SCHEMA_0_1_7, Schema, prune_range};
 
 /// Of each three prunes, loses one request and one response.
 struct Lossy(Pool, u32);
@@ -263,7 +263,7 @@ fn restore_is_seen_behind_a_stuck_key() {
 fn lost_range_stops_the_pruning_of_other_logs() {
     let schema = Schema::create(Postgres::shared());
     let prune = "SELECT (keyway_receipts('{prune,n,b,t:1,0,9,0,\"\",b,0,0,0,a,3,5,0,0}'))[1]";
-    schema.query("SELECT prune_receipts('a', 3, 4)");
+    schema.query(&prune_range("a", 3, 4));
     assert_eq!(schema.query(prune), ["restored"]);
     assert_eq!(schema.query("SELECT claim('b', 8)"), ["t"]);
     schema.query("SELECT confirm_receipts('n')");
@@ -277,7 +277,7 @@ fn range_newer_than_the_snapshot_is_not_lost() {
     handler
         .query("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
         .unwrap();
-    schema.query("SELECT prune_receipts('a', 0, 5)");
+    schema.query(&prune_range("a", 0, 5));
     for (age_millis, expected) in [(0, "{false}"), (3_600_000, "{true}")] {
         let check = format!("SELECT keyway_receipts('{{is_restored,n,a,0,5,0,{age_millis}}}')");
         assert_eq!(handler.query(&check).unwrap(), [expected]);

@@ -5,7 +5,7 @@ use keyway_tests::postgres::Postgres;
 
 use crate::fixture::Ledger;
 use crate::member::Handler;
-use crate::schema::{SCHEMA_0_1_6, SCHEMA_0_1_7, Schema, Session};
+use crate::schema::{SCHEMA_0_1_6, SCHEMA_0_1_7, SCHEMA_0_1_8, Schema, Session, prune};
 use crate::service::Variant;
 
 fn sql_of_manual(first_word: &str) -> &'static str {
@@ -86,7 +86,7 @@ fn applications_table_is_left_alone() {
     for claim in ["{new}", "{[]}"] {
         let rows = query(&format!(
             "{SCHEMA} SELECT keyway_receipts('{{claim_optimistically,a,1}}'); SHOW statement_timeout; TABLE receipts;
-             SELECT (keyway_receipts('{{prune,n,a,t:0,0,5,0,\"\"}}'))[1];
+             SELECT (keyway_receipts('{{prune,n,a,t:0,0,5,0,\"\",a,0,0,0,a,0,0,0,0}}'))[1];
              SELECT transfer_receipts('n', 'g'), receipt_resets('n'), confirm_receipts('n')"
         ));
         assert_eq!(rows.unwrap()[..4], [claim, "5s", "7", "pruned"]);
@@ -150,11 +150,11 @@ fn upgrade_leaves_a_later_table_and_reports_no_restore() {
         session
             .query(&format!("BEGIN; {SCHEMA_0_1_7} {before}"))
             .unwrap();
-        // A role that owns nothing still starts, and a member of 0.1.7 does not undo the upgrade.
+        // A role that owns nothing still starts, and a member of 0.1.8 does not undo the upgrade.
         let starts =
             format!("SET ROLE other; {SCHEMA} SET ROLE service; {SCHEMA} {SCHEMA} {after};");
-        let (schema_0_1_7, _) = SCHEMA_0_1_7.split_once("CREATE TABLE accounts").unwrap();
-        session.query(&format!("{starts} {schema_0_1_7}")).unwrap();
+        let (schema_0_1_8, _) = SCHEMA_0_1_8.split_once("CREATE TABLE accounts").unwrap();
+        session.query(&format!("{starts} {schema_0_1_8}")).unwrap();
         assert_claims_are_keyways(&session);
         assert_eq!(is_restored(&session), was_restored, "{before}");
         session.query("ROLLBACK").unwrap();
@@ -223,7 +223,8 @@ fn upgrade_keeps_access_to_private_functions() {
     let name = &schema.name;
     let rows = schema.query(&format!(
         "CREATE ROLE service; GRANT USAGE ON SCHEMA {name} TO service; GRANT ALL ON ALL TABLES IN SCHEMA {name} TO service;
-         GRANT ALL ON ALL FUNCTIONS IN SCHEMA {name} TO service; {SCHEMA} SET ROLE service; SELECT commit_receipts('n', 'a', 't:0', 0, 5, 0)"
+         GRANT ALL ON ALL FUNCTIONS IN SCHEMA {name} TO service; {SCHEMA} SET ROLE service; {}",
+        prune(0, 5, 0, 0..0)
     ));
-    assert_eq!(rows, ["pruned"]);
+    assert!(rows[0].starts_with("{pruned,"), "{rows:?}");
 }

@@ -1,5 +1,6 @@
 //! The example's tables in a schema of their own, and blocking queries.
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
@@ -19,10 +20,27 @@ pub(crate) const SCHEMA_0_1_6: &str =
     include_str!("../../../compat/stored/0.1.6/postgres-schema.sql");
 pub(crate) const SCHEMA_0_1_7: &str =
     include_str!("../../../compat/stored/0.1.7/postgres-schema.sql");
+pub(crate) const SCHEMA_0_1_8: &str =
+    include_str!("../../../compat/stored/0.1.8/postgres-schema.sql");
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+
+/// Returns the statement that prunes from `low` to `high`, after a prune that has covered `last`.
+pub(crate) fn prune(low: u32, high: u32, log_start: u32, last: std::ops::Range<u32>) -> String {
+    let (start, end) = (last.start, last.end);
+    format!(
+        "SELECT keyway_receipts('{{prune,n,a,t:0,{low},{high},{log_start},\"\",a,{start},{end},0,a,0,0,0,{end}}}')"
+    )
+}
+
+/// Returns the statement that adds a range to a log and deletes its receipts, whatever the database's history.
+pub(crate) fn prune_range(log: impl Display, low: impl Display, high: impl Display) -> String {
+    format!(
+        "SELECT delete_receipts('{log}', low, high) FROM add_receipt_range('{log}', {low}, {high})"
+    )
+}
 
 /// A connection without timeouts.
 pub(crate) struct Session(Client);
