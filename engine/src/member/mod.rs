@@ -19,6 +19,7 @@ mod actions;
 mod assignments;
 mod awaited;
 mod causal;
+mod check_timer;
 mod context;
 mod core_config;
 mod gate;
@@ -131,6 +132,8 @@ impl<C: Cluster> Member<C> {
         self.execute_actions(now);
         self.poll_catch_up(now);
         self.poll_commit_waiters(now);
+        self.check_deferred_keys(now);
+        self.query_settings_and_owners(now);
         self.publish_if_due(now);
         self.receive();
         self.drain_cluster_events();
@@ -321,6 +324,29 @@ impl<C: Cluster> Member<C> {
         }
     }
 
+    fn check_deferred_keys(&mut self, now: Timestamp) {
+        let is_uncompacted = |topic: &str| self.topics.settings().is_uncompacted(topic);
+        let (core, deferred) = (&mut self.core, self.records.deferred_mut());
+        for (slot, deleted) in
+            deferred.check_if_due(core, &self.cluster, &self.cx, is_uncompacted, now)
+        {
+            self.on_deleted_unread(slot, &deleted, now);
+        }
+    }
+
+    /// Requests the topics' settings and an audit of the group's assignment, if they are due.
+    fn query_settings_and_owners(&mut self, now: Timestamp) {
+        if self.shutdown.is_in_progress() {
+            return;
+        }
+        let is_rebalancing = self.is_rebalancing();
+        let (core, cluster) = (&self.core, &mut self.cluster);
+        self.topics.settings_mut().refresh_if_due(cluster, now);
+        let subscribed = self.topics.subscriber().subscribed();
+        self.membership
+            .audit_if_due(core, cluster, subscribed, is_rebalancing, now);
+    }
+
     fn publish_if_due(&mut self, now: Timestamp) {
         if !self.is_idle() {
             self.health.on_activity(now);
@@ -348,25 +374,14 @@ impl<C: Cluster> Member<C> {
         }
         self.topics.refresh_ids_if_due(&mut self.cluster, now);
         for (slot, partition) in self.cx.slots.assigned() {
-            let is_permitted = self.health.is_uncompacted(&partition.topic);
-            self.core.permit_deferral(slot, is_permitted);
             if let Some(log_end) = self.cluster.log_end(partition).and_then(Offset::new) {
                 self.core.log_end_fetched(slot, log_end, now);
             }
-        }
-        let deferred = self.records.deferred_mut();
-        for (slot, deleted) in deferred.check(&mut self.core, &self.cluster, &self.cx, now) {
-            self.on_deleted_unread(slot, &deleted, now);
         }
         self.records
             .update_group_share(&mut self.cluster, &self.cx, now);
         if !self.shutdown.is_in_progress() {
             self.health.query_logs(&mut self.cluster, &self.cx, now);
-            let is_rebalancing = self.is_rebalancing();
-            let subscribed = self.topics.subscriber().subscribed();
-            let (core, cluster) = (&self.core, &mut self.cluster);
-            self.membership
-                .audit_if_due(core, cluster, subscribed, is_rebalancing, now);
         }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);
@@ -402,6 +417,8 @@ impl<C: Cluster> Member<C> {
         };
         self.health
             .publish(&view, &mut self.cx, causal, at_millis, now);
+        let waiting = self.health.take_waiting_topics();
+        self.topics.settings_mut().mark_needed(waiting, now);
     }
 
     /// Finds handler calls that have run for too long, and adds extra workers to replace the stuck ones.

@@ -69,7 +69,7 @@ impl<C: Cluster> Member<C> {
             Response::TopicIdsFetched(response) => self.on_topic_ids(&response, now),
             Response::PartitionsCounted(total) => self.records.on_partitions_counted(total, now),
             Response::RetentionFetched(topic, retention) => {
-                self.health.on_retention(&topic, retention);
+                self.topics.settings_mut().on_response(&topic, retention);
             }
             Response::LogEndsFetched(ends) => self.on_log_ends(ends, now),
             Response::Audited(..) if self.shutdown.is_in_progress() => {}

@@ -55,6 +55,7 @@ use self::troubles::{MAX_TROUBLES, TroubleFinder};
 use self::unhandled_share::UnhandledShares;
 use self::waits::WaitWatch;
 use super::causal::Causal;
+use super::check_timer::CheckTimer;
 use super::context::Context;
 use super::gate::EngineCore;
 use super::handlers::Handlers;
@@ -69,7 +70,6 @@ use crate::api::subscription::Match;
 use crate::base::metrics;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::topics::{EndOffsets, FoundTopics, TopicIdsFetched};
-use crate::cluster::retention::Retention;
 use crate::config::resolved::Settings;
 use crate::kafka::{ClientError, TopicPartition, fetch_bytes};
 use crate::status::health::NotReady;
@@ -78,9 +78,6 @@ use crate::status::metrics::publish::MetricsPublisher;
 use crate::status::snapshot::{
     FetchState, History, Ownership, PartitionStatus, Sample, SharedStatus, Status, Trouble,
 };
-
-/// The interval between status snapshots.
-const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Tracks errors, and publishes the member's status and metrics.
 pub(crate) struct HealthMonitor {
@@ -95,7 +92,7 @@ pub(crate) struct HealthMonitor {
     retention: RetentionWatch,
     trends: Trends,
     detectors: Detectors,
-    published_at: Timestamp,
+    status_timer: CheckTimer,
     /// When the member was last busy, for computing its idle time.
     active_at: Timestamp,
 }
@@ -179,7 +176,7 @@ impl HealthMonitor {
                 troubles: TroubleFinder::new(settings.commit.interval),
                 ongoing: OngoingIssues::default(),
             },
-            published_at: Timestamp::default(),
+            status_timer: CheckTimer::default(),
             active_at: Timestamp::default(),
         }
     }
@@ -291,9 +288,8 @@ impl HealthMonitor {
         self.active_at = now;
     }
 
-    /// Requests log end offsets and retention settings, if that is due.
+    /// Requests log end offsets, if that is due.
     pub(crate) fn query_logs(&mut self, cluster: &mut impl Cluster, cx: &Context, now: Timestamp) {
-        self.retention.refresh(cluster, now);
         self.fetch_states.probe(&cx.slots, cluster, now);
     }
 
@@ -306,22 +302,18 @@ impl HealthMonitor {
         self.fetch_states.on_response(&cx.slots, ends, now);
     }
 
-    pub(crate) fn on_retention(&mut self, topic: &str, retention: Option<Retention>) {
-        self.retention.on_response(topic, retention);
-    }
-
-    /// Returns true if a topic is known not to be compacted.
-    pub(crate) fn is_uncompacted(&self, topic: &str) -> bool {
-        self.retention.of(topic).and_then(|its| its.is_compacted) == Some(false)
+    /// Returns the topics that had waiting records in the latest snapshot.
+    pub(crate) fn take_waiting_topics(&mut self) -> Vec<Arc<str>> {
+        self.retention.take_waiting_topics()
     }
 
     pub(crate) fn is_status_due(&self, now: Timestamp) -> bool {
-        now.since(self.published_at) >= STATUS_INTERVAL
+        self.status_timer.is_due(now)
     }
 
     /// Schedules the next snapshot for one interval after `now`.
     pub(crate) fn schedule_status(&mut self, now: Timestamp) {
-        self.published_at = now;
+        self.status_timer.restart(now);
     }
 
     /// Adds each partition's counters and handler latencies to the metrics of its topic.
@@ -413,12 +405,13 @@ impl HealthMonitor {
                 .troubles(&cx.slots, view.writes, now),
         );
         of_topics.extend(detectors.outages.troubles(&status, &lanes, now));
-        of_topics.extend(self.retention.check(&mut status, &lanes, cx, now));
+        let settings = view.topics.settings();
+        of_topics.extend(self.retention.check(&mut status, &lanes, settings, cx, now));
         of_topics.extend(detectors.circuits.flapping(&status, now));
         of_topics.extend(detectors.crashes.troubles(view.core, &cx.slots, now));
         of_topics.extend(status.tenants.iter().filter_map(tenants::trouble));
         of_topics.extend(self.shared_status.reported_troubles(now));
-        detectors.deferral.explain(&mut status, &self.retention);
+        detectors.deferral.explain(&mut status, settings);
         detectors.batch_limits.update(&status.routes);
         of_topics.extend(detectors.incidents.troubles(cx.take_incidents(), now));
         detectors.troubles.fill_troubles(

@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::retention::RetentionWatch;
 use crate::base::runbook;
 use crate::base::setting_names::Advice;
 use crate::config::key_isolation::Deferral;
+use crate::member::topics::TopicSettings;
 use crate::status::snapshot::Status;
 
 pub(super) struct DeferralExplainer {
@@ -25,7 +25,7 @@ impl DeferralExplainer {
     }
 
     /// Fills in the reason for each partition that is blocked by its hole map, or by buffers full of waiting records.
-    pub(super) fn explain(&mut self, status: &mut Status, retention: &RetentionWatch) {
+    pub(super) fn explain(&mut self, status: &mut Status, settings: &TopicSettings) {
         for part in &mut status.partitions {
             let is_full =
                 (part.paused || status.full) && !part.paused_by_delay && !part.awaits_refill;
@@ -35,7 +35,7 @@ impl DeferralExplainer {
                 continue;
             }
             let topic = &part.partition.topic;
-            let is_compacted = retention.of(topic).map(|its| its.is_compacted);
+            let is_compacted = settings.of(topic).map(|its| its.is_compacted);
             let reason = match (self.deferrals[part.route.index()], is_compacted) {
                 (Deferral::Never(reason), _) => format!("this member {reason}"),
                 (Deferral::IfBlocked, Some(Some(true))) => {

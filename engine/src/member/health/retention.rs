@@ -14,11 +14,10 @@ use keyway_core::internal::LaneSnapshot;
 use keyway_core::{PartitionSurvey, Timestamp};
 
 use crate::base::runbook;
-use crate::cluster::Cluster;
-use crate::cluster::jobs::topics::TopicQuery;
 use crate::cluster::retention::Retention;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
+use crate::member::topics::TopicSettings;
 use crate::status::snapshot::{PartitionStatus, Status, Trouble, TroubleKind};
 
 /// The used fraction of the retention that is a problem. `deploy/alerts.yml` has the same threshold.
@@ -27,30 +26,16 @@ const AT_RISK: f64 = 0.5;
 /// A younger record needs no request for its topic's settings, and one that has failed for less is not stuck.
 const MIN_WAIT: Duration = Duration::from_secs(5);
 
-/// How often the settings of a topic with waiting records are fetched.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
-
-/// How often they are requested while they can't be read. By default no key is deferred without them.
-const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-
 /// By how much the used fraction must change direction to count as rising or falling. Ages are known to 1 in 128.
 const TREND_MARGIN: f64 = 0.02;
 
 #[derive(Default)]
 pub(super) struct RetentionWatch {
-    topics: HashMap<Arc<str>, TopicSettings>,
+    /// The topics that had waiting records in the latest snapshot.
+    waiting_topics: Vec<Arc<str>>,
     partitions: HashMap<TopicPartition, PartitionWatch>,
     /// The topics for which timestamps in 1970 were reported.
     in_1970: HashSet<Arc<str>>,
-}
-
-#[derive(Default)]
-struct TopicSettings {
-    /// `None` until the first response.
-    retention: Option<Retention>,
-    requested_at: Option<Timestamp>,
-    /// When a partition last needed them.
-    needed_at: Timestamp,
 }
 
 /// The history of a partition that has incomplete records.
@@ -88,34 +73,8 @@ impl Trend {
 }
 
 impl RetentionWatch {
-    /// Requests the settings that are needed, and missing or old.
-    pub(super) fn refresh(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
-        self.topics
-            .retain(|_, topic| now.since(topic.needed_at) < REFRESH_INTERVAL);
-        for (name, topic) in &mut self.topics {
-            let interval = match topic.retention {
-                Some(Retention::UNKNOWN) => RETRY_INTERVAL,
-                _ => REFRESH_INTERVAL,
-            };
-            if topic
-                .requested_at
-                .is_none_or(|at| now.since(at) >= interval)
-            {
-                topic.requested_at = Some(now);
-                cluster.topic_query(TopicQuery::Retention(Arc::clone(name)));
-            }
-        }
-    }
-
-    pub(super) fn on_response(&mut self, topic: &str, retention: Option<Retention>) {
-        if let Some(topic) = self.topics.get_mut(topic) {
-            topic.retention = retention.or(topic.retention).or(Some(Retention::UNKNOWN));
-        }
-    }
-
-    /// Returns a topic's settings, if they were needed recently and the brokers have responded.
-    pub(super) fn of(&self, topic: &str) -> Option<Retention> {
-        self.topics.get(topic)?.retention
+    pub(super) fn take_waiting_topics(&mut self) -> Vec<Arc<str>> {
+        std::mem::take(&mut self.waiting_topics)
     }
 
     /// Fills in the used fractions of the partitions, and returns a problem for each that is at risk.
@@ -123,6 +82,7 @@ impl RetentionWatch {
         &mut self,
         status: &mut Status,
         lanes: &LaneSnapshot,
+        settings: &TopicSettings,
         cx: &mut Context,
         now: Timestamp,
     ) -> Vec<Trouble> {
@@ -145,17 +105,14 @@ impl RetentionWatch {
             // A failing or overloaded key may soon have to be deferred, which depends on the topic's cleanup policy.
             let may_block = part.keys_failing > 0 || part.paused;
             if is_watched || (may_block && status.member_info.defers_keys) {
-                let topic = self
-                    .topics
-                    .entry(Arc::clone(&part.partition.topic))
-                    .or_default();
-                topic.needed_at = now;
+                let topic = Arc::clone(&part.partition.topic);
                 let log = part.log_start.zip(part.log_end);
                 let log = log.map_or(0..0, |(start, end)| start..end);
-                if let Some(retention) = topic.retention.filter(|_| is_watched) {
+                if let Some(retention) = settings.of(&topic).filter(|_| is_watched) {
                     watch.measure(part, lanes, retention, &log, cx, now);
                 }
                 troubles.extend(watch.trouble(part, log.start, now));
+                self.waiting_topics.push(topic);
             }
             self.partitions.insert(part.partition.clone(), watch);
         }

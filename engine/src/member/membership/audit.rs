@@ -29,6 +29,7 @@ use self::gap::{Gap, Repair};
 use crate::cluster::jobs::topics::{AuditResult, GroupOwners};
 use crate::config::revoke_wait::RevokeWait;
 use crate::kafka::TopicPartition;
+use crate::member::check_timer::CheckTimer;
 use crate::status::snapshot::Ownership;
 
 /// The delay from a rebalance to its audit, so that a series of rebalances has one. Also the delay of a retry.
@@ -66,6 +67,8 @@ pub(super) struct Audit {
     rebalance_timeout: Duration,
     ownership: Ownership,
     schedule: Schedule,
+    /// Limits how often the schedule is checked.
+    timer: CheckTimer,
     /// Since when the member has been waiting for an assignment.
     unassigned_since: Option<Timestamp>,
     rebalanced_at: Timestamp,
@@ -120,6 +123,7 @@ impl Audit {
             rebalance_timeout,
             ownership: Ownership::Pending,
             schedule: Schedule::DueAt(Timestamp::ZERO),
+            timer: CheckTimer::default(),
             unassigned_since: None,
             rebalanced_at: Timestamp::ZERO,
             round: 0,

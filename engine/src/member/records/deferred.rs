@@ -15,6 +15,7 @@ use crate::cluster::jobs::catch_up::Read;
 use crate::config::key_isolation::KeyOffsetSupport;
 use crate::config::resolved::Settings;
 use crate::kafka::ClientError;
+use crate::member::check_timer::CheckTimer;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 
@@ -37,6 +38,7 @@ pub(crate) struct DeferredKeys {
     fetched_bytes: u64,
     /// The partitions whose last read failed.
     failures: HashMap<PartitionSlot, ReadFailure>,
+    timer: CheckTimer,
 }
 
 /// Consecutive failed reads of one partition.
@@ -91,6 +93,7 @@ impl DeferredKeys {
             },
             fetched_bytes: 0,
             failures: HashMap::new(),
+            timer: CheckTimer::default(),
         }
     }
 
@@ -181,15 +184,22 @@ impl DeferredKeys {
         Some((slot, deleted?))
     }
 
-    /// Runs the periodic checks. Returns the unread records that were deleted: a failing key causes no read that would
-    /// find out.
-    pub(crate) fn check(
+    /// Permits deferral where a topic is known not to be compacted. Returns the unread records that were deleted: a failing
+    /// key causes no read that would find out.
+    pub(crate) fn check_if_due(
         &mut self,
         core: &mut EngineCore,
         cluster: &impl Cluster,
         cx: &Context,
+        is_uncompacted: impl Fn(&str) -> bool,
         now: Timestamp,
     ) -> Vec<(PartitionSlot, DeletedRecords)> {
+        if !self.timer.take_due(now) {
+            return Vec::new();
+        }
+        for (slot, partition) in cx.slots.assigned() {
+            core.permit_deferral(slot, is_uncompacted(&partition.topic));
+        }
         let deleted = core.take_deleted_records();
         if deleted > 0 {
             metrics::series(metrics::OFFSETS_DELETED, &[]).add(deleted as f64);

@@ -10,6 +10,7 @@
 mod cluster_id;
 mod initial_metadata;
 mod recreated;
+mod settings;
 mod subscriber;
 mod topic_ids;
 
@@ -20,6 +21,7 @@ use keyway_offsets::Offset;
 
 use self::initial_metadata::InitialMetadata;
 use self::recreated::FirstFetches;
+pub(super) use self::settings::TopicSettings;
 pub(crate) use self::subscriber::RefreshSchedule;
 use self::subscriber::Subscriber;
 use self::topic_ids::TopicIds;
@@ -32,12 +34,13 @@ use crate::cluster::jobs::topics::{FoundTopics, TopicIdsFetched, TopicQuery, Top
 use crate::config::resolved::Settings;
 use crate::kafka::{ClientError, TopicPartition};
 
-/// The member's subscription, and the ids of its topics and its cluster.
+/// The member's subscription, the ids of its topics and its cluster, and the topics' settings.
 pub(crate) struct Topics {
     initial_metadata: InitialMetadata,
     cluster_id: Option<String>,
     subscriber: Subscriber,
     ids: TopicIds,
+    settings: TopicSettings,
     first_fetches: FirstFetches,
 }
 
@@ -49,6 +52,7 @@ impl Topics {
             cluster_id: None,
             subscriber: Subscriber::new(subscription, schedule, settings.has_consumer_protocol()),
             ids: TopicIds::default(),
+            settings: TopicSettings::default(),
             first_fetches: FirstFetches::default(),
         }
     }
@@ -63,6 +67,14 @@ impl Topics {
 
     pub(crate) fn ids(&self) -> &TopicIds {
         &self.ids
+    }
+
+    pub(crate) fn settings(&self) -> &TopicSettings {
+        &self.settings
+    }
+
+    pub(crate) fn settings_mut(&mut self) -> &mut TopicSettings {
+        &mut self.settings
     }
 
     /// Requests the existing topics and committed offsets. Only the first call has an effect.

@@ -25,6 +25,9 @@ impl Membership {
         is_rebalancing: bool,
         now: Timestamp,
     ) {
+        if !self.audit.timer.take_due(now) {
+            return;
+        }
         let activity = if !self.has_assignment || is_rebalancing {
             Activity::Unassigned
         } else if core.lease_expired_at().is_some() {
