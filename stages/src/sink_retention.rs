@@ -15,31 +15,29 @@
 //!
 //! One gap remains: a retention check may find an otherwise empty partition between its first records and their marker.
 
-use std::time::Duration;
+use std::collections::HashMap;
+
+use keyway::for_stages::Retention;
 
 use crate::time::whole_millis;
 
 /// The topic config with which segments never roll by time. The value is Java's `Long.MAX_VALUE`.
 pub(crate) const NO_TIME_ROLL: (&str, &str) = ("segment.ms", "9223372036854775807");
 
-/// The min time that an emission's readers get, unless a tenth of the retention is shorter.
-const MIN_REMAINING: Duration = Duration::from_secs(24 * 60 * 60);
-
 /// Returns the max age in milliseconds of an emission that a topic with these configs keeps for its readers. `None` if it keeps
 /// any, or a config is unknown.
-pub(crate) fn max_emission_age(setting: impl Fn(&str) -> Option<String>) -> Option<i64> {
-    let millis = |name| setting(name)?.trim().parse::<i64>().ok();
-    let policy = setting("cleanup.policy")?;
+pub(crate) fn max_emission_age(configs: &HashMap<String, String>) -> Option<i64> {
+    let millis = |name| configs.get(name)?.trim().parse::<i64>().ok();
+    let retention = Retention::of(configs);
     // A compacted topic also rolls a segment once its first record is due for compaction (`LogConfig::maxSegmentMs`).
-    let compaction_lag = policy
-        .contains("compact")
+    let compaction_lag = retention
+        .is_compacted?
         .then(|| millis("max.compaction.lag.ms"));
     let segment = millis("segment.ms")?.min(compaction_lag.flatten().unwrap_or(i64::MAX));
     let segment = (segment < i64::MAX).then_some(segment)?;
-    let retention = millis("retention.ms").filter(|millis| *millis >= 0)?;
-    let expires = policy.contains("delete") && setting("message.timestamp.type")? == "CreateTime";
-    let remaining = whole_millis(MIN_REMAINING).min(retention / 10);
-    expires.then(|| segment.max(retention - remaining))
+    let max_age = whole_millis(retention.max_copy_age()?);
+    let expires = retention.is_known && configs.get("message.timestamp.type")? == "CreateTime";
+    expires.then(|| segment.max(max_age))
 }
 
 #[cfg(test)]
@@ -56,13 +54,11 @@ mod tests {
             ("cleanup.policy", "delete"),
             ("message.timestamp.type", "CreateTime"),
         ];
-        max_emission_age(|wanted| {
-            let (_, value) = changes
-                .iter()
-                .chain(&defaults)
-                .find(|(name, _)| *name == wanted)?;
-            (!value.is_empty()).then(|| (*value).to_owned())
-        })
+        let configs = defaults.iter().chain(changes);
+        let mut configs =
+            HashMap::from_iter(configs.map(|&(name, value)| (name.to_owned(), value.to_owned())));
+        configs.retain(|_, value| !value.is_empty());
+        max_emission_age(&configs)
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! Validation against the cluster before a start: all topics exist, and each changelog matches its fold.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use keyway::ClientConfig;
+use keyway::for_stages::Retention;
 use keyway::group::{Group, GroupError, OpenTransactions};
 
 use crate::application::Application;
@@ -88,7 +89,7 @@ pub(crate) fn check(application: &Application, group: &Group) -> Result<TopicMet
     let sinks = application.enabled_stages().flat_map(|stage| &stage.sinks);
     for sink in BTreeSet::from_iter(sinks.copied()) {
         let topic = application.topic(sink);
-        let max_age = max_emission_age(|name| cluster.setting(&topic, name));
+        let max_age = max_emission_age(&cluster.settings(&topic));
         metadata.max_ages.extend(max_age.map(|age| (sink, age)));
     }
     Ok(metadata)
@@ -166,35 +167,23 @@ impl<'a> Topics<'a> {
         found.copied().unwrap_or_default()
     }
 
-    /// Returns a topic's config value if it can be read. A stage also runs without the `DescribeConfigs` ACL.
-    fn setting(&self, topic: &str, name: &str) -> Option<String> {
+    /// Returns a topic's configs; none if they can't be read. A stage also runs without the `DescribeConfigs` ACL.
+    fn settings(&self, topic: &str) -> HashMap<String, String> {
         let response = self
             .can_read_settings
             .get()
-            .then(|| self.group.topic_setting(topic, name));
+            .then(|| self.group.topic_settings(topic));
         if matches!(response, Some(Err(GroupError::NoAnswer { .. }))) {
             self.can_read_settings.set(false);
         }
-        let value = response.and_then(Result::ok).flatten();
-        if value.is_none() {
+        let settings = response.and_then(Result::ok).unwrap_or_default();
+        if settings.is_empty() {
             tracing::info!(
                 topic,
-                name,
-                "can't read this topic setting, so it is not checked"
+                "can't read this topic's settings, so they are not checked"
             );
         }
-        value
-    }
-
-    fn is_compacted(&self, topic: &str) -> Option<bool> {
-        Some(self.setting(topic, "cleanup.policy")?.contains("compact"))
-    }
-
-    /// Returns true if the topic's `cleanup.policy` is known and is not just `compact`. With `compact,delete`,
-    /// retention deletes keys as well.
-    fn may_lose_keys(&self, topic: &str) -> bool {
-        let policy = self.setting(topic, "cleanup.policy");
-        policy.is_some_and(|policy| policy.trim() != "compact")
+        settings
     }
 
     fn check_merge(&self, stage: &Stage) -> Result<(), Fault> {
@@ -213,7 +202,7 @@ impl<'a> Topics<'a> {
 
     fn check_wakes(&self, source: &str) -> Result<(), Fault> {
         let source = self.application.topic(source);
-        match self.is_compacted(&source) {
+        match Retention::of(&self.settings(&source)).is_compacted {
             Some(true) => Err(Fault::Declaration(format!(
                 "`{source}` is compacted, so a wake would delete the records of its key: let a stage copy them to a topic that is not, and fold that"
             ))),
@@ -231,27 +220,28 @@ impl<'a> Topics<'a> {
                 needs,
             });
         }
-        if self.may_lose_keys(&changelog) {
+        let is_durable = self.application.stores.is_durable();
+        let settings = if is_durable {
+            // A timeout is an error here: assuming too long a retention could bring cleared keys back.
+            self.group.topic_settings(&changelog)?
+        } else {
+            self.settings(&changelog)
+        };
+        // With `compact,delete`, retention deletes keys as well.
+        let policy = settings.get("cleanup.policy");
+        if policy.is_some_and(|policy| policy.trim() != "compact") {
             return Err(Fault::NotCompacted(changelog));
         }
         let mut metadata = ChangelogMetadata {
             partitions: has,
             id: None,
-            tombstone_retention: DEFAULT_TOMBSTONE_RETENTION,
+            tombstone_retention: Retention::of(&settings)
+                .tombstone_time
+                .unwrap_or(DEFAULT_TOMBSTONE_RETENTION),
         };
-        let is_durable = self.application.stores.is_durable();
         // After a timeout of the settings, this request would time out too.
         if is_durable || self.can_read_settings.get() {
             metadata.id = self.group.topic_id(&changelog)?.map(|id| id.bytes());
-        }
-        if is_durable {
-            // A timeout is an error here: assuming too long a retention could bring cleared keys back.
-            let retention = self
-                .group
-                .topic_setting(&changelog, "delete.retention.ms")?;
-            let millis = retention.and_then(|millis| millis.parse().ok());
-            metadata.tombstone_retention =
-                millis.map_or(DEFAULT_TOMBSTONE_RETENTION, Duration::from_millis);
         }
         Ok(metadata)
     }

@@ -2,16 +2,12 @@
 
 use keyway::group::{Group, GroupError};
 
-use super::CommandError;
+use super::{CommandError, retention};
 use crate::output::error::CliError;
 
 /// Returns true if the topic's `cleanup.policy` includes `compact`; `None` if this client can't read it.
 pub(crate) fn is_compacted(group: &Group, topic: &str) -> Result<Option<bool>, GroupError> {
-    match group.topic_setting(topic, "cleanup.policy") {
-        Ok(policy) => Ok(policy.map(|policy| policy.contains("compact"))),
-        Err(GroupError::Refused { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
+    Ok(retention::read(group, topic)?.is_compacted)
 }
 
 /// Rejects a compacted `--to` topic. Returns a warning if the policy can't be checked.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
+use keyway::for_command::Retention;
 use keyway::group::{Group, OpenTransactions, Rewrite, Transaction};
 use keyway::{Output, Record, TopicPartition};
 use keyway_offsets::{DEFAULT_CAP_CHARS, Limits, OffsetRange, Progress};
@@ -19,7 +20,7 @@ use super::{CommandError, Target, print_json, print_text, utf16_len};
 use crate::cluster::position::{
     PartitionPosition, copied_maps, deferring, fetch_positions_checked, offset, remaining_below,
 };
-use crate::cluster::retention::Retention;
+use crate::cluster::retention::{self, expires_soon};
 use crate::cluster::{compaction, topic_ids};
 use crate::output::error::CliError;
 use crate::output::exit;
@@ -157,7 +158,7 @@ fn plan(group: &Group, args: &Args) -> Result<ParkPlan, CommandError> {
 
 fn copy_and_commit(args: &Args) -> Result<ParkPlan, CommandError> {
     let group = args.target.open(None, OpenTransactions::WaitFor)?;
-    let retention = Retention::of(&group, &args.to)?;
+    let retention = retention::read(&group, &args.to)?;
     let default_id = format!("keyway-park.{}", group.id());
     let mut transaction =
         group.transaction(args.transactional_id.as_ref().unwrap_or(&default_id))?;
@@ -218,7 +219,7 @@ fn copy(
     })?;
     if record
         .timestamp()
-        .is_some_and(|millis| retention.expires_soon(millis))
+        .is_some_and(|millis| expires_soon(retention, millis))
     {
         copy = copy.timestamp(jiff::Timestamp::now().as_millisecond());
     }

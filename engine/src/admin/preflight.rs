@@ -1,6 +1,6 @@
 //! Pre-flight queries: which topics a member would read, which operations its ACLs allow, and whether it could join.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use super::request::{CLUSTER, GROUP};
 use super::{Group, GroupError};
@@ -42,20 +42,20 @@ impl Group {
     /// # Errors
     /// When the request times out.
     pub fn max_message_bytes(&self, topic: &str) -> Result<Option<u64>, GroupError> {
-        let value = self.topic_setting(topic, "max.message.bytes")?;
+        let value = self.topic_settings(topic)?.remove("max.message.bytes");
         Ok(value.and_then(|bytes| bytes.parse().ok()))
     }
 
-    /// Returns a topic config, such as `cleanup.policy`, or `None` if the topic is missing or the client lacks the
+    /// Returns a topic's configs by name, such as `cleanup.policy`; none if the topic is missing or the client lacks the
     /// DESCRIBE_CONFIGS ACL for it.
     ///
     /// # Errors
     /// When the request times out.
     #[doc(alias = "describe_configs")]
-    pub fn topic_setting(&self, topic: &str, name: &str) -> Result<Option<String>, GroupError> {
-        let (topic, name) = (topic.to_owned(), name.to_owned());
+    pub fn topic_settings(&self, topic: &str) -> Result<HashMap<String, String>, GroupError> {
+        let topic = topic.to_owned();
         self.query(CLUSTER, "the topic's settings", move |admin, remaining| {
-            admin.topic_setting(&topic, &name, remaining)
+            admin.topic_settings(&topic, remaining)
         })
     }
 

@@ -208,8 +208,8 @@ pub(crate) enum Response {
     CatchUp(Box<Read>),
     /// A barrier that has an outcome.
     Barrier(Box<Barrier>),
-    /// The retention settings of a topic; `None` if they can't be read.
-    RetentionFetched(Arc<str>, Option<Retention>),
+    /// The retention settings of a topic; [`Retention::UNKNOWN`] if they can't be read.
+    RetentionFetched(Arc<str>, Retention),
     /// The topics of the cluster.
     TopicsListed(TopicsListed),
     /// The ids of topics.

@@ -3,7 +3,7 @@
 
 mod coordinator;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -269,18 +269,17 @@ impl AdminClient {
             .map_err(ClientError::of)
     }
 
-    /// Returns a topic config, or `None` if this client is not authorized to describe it.
-    pub(crate) fn topic_setting(
+    /// Returns a topic's configs; none if this client is not authorized to describe it.
+    pub(crate) fn topic_settings(
         &self,
         topic: &str,
-        name: &str,
         timeout: Duration,
-    ) -> Result<Option<String>, ClientError> {
+    ) -> Result<HashMap<String, String>, ClientError> {
         // The mock broker never responds to this request.
         if self.group.is_mock_cluster() {
-            return Ok(None);
+            return Ok(HashMap::new());
         }
-        Ok(self.group.topic_settings(topic, timeout)?.remove(name))
+        self.group.topic_settings(topic, timeout)
     }
 
     /// Creates a topic. Returns false if it exists.

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use keyway::Output;
 use keyway::dead_letters::DeadLetter;
+use keyway::for_command::Retention;
 use keyway::group::Group;
 
 use super::{Args, Report};
 use crate::cluster::CommandError;
-use crate::cluster::retention::Retention;
+use crate::cluster::retention::{self, expires_soon};
 
 // Not a doc comment: clap would use it as the command's help.
 #[derive(Clone, Debug, clap::Args)]
@@ -49,14 +50,14 @@ impl Outputs {
     ) -> Result<Self, CommandError> {
         let mut retentions = BTreeMap::new();
         for (topic, timestamps) in timestamps {
-            let retention = match Retention::of(group, &topic) {
+            let retention = match retention::read(group, &topic) {
                 // The check for compaction has failed too, and says so.
-                Err(_) if args.allow_stale || report.error.is_some() => Retention::DEFAULT,
+                Err(_) if args.allow_stale || report.error.is_some() => Retention::UNKNOWN,
                 retention => retention?,
             };
             let expiring = timestamps
                 .into_iter()
-                .filter(|&millis| retention.expires_soon(millis));
+                .filter(|&millis| expires_soon(retention, millis));
             report.new_timestamps += expiring.count() as u64;
             retentions.insert(topic, retention);
         }
@@ -68,12 +69,12 @@ impl Outputs {
 
     /// Returns the original record, addressed to its source topic or to --to.
     pub(super) fn output(&self, mut dead_letter: DeadLetter<'_>) -> Output {
-        if let Some(retention) = self.retentions.get(self.options.destination(&dead_letter)) {
+        if let Some(&retention) = self.retentions.get(self.options.destination(&dead_letter)) {
             // An output without a timestamp gets the time of sending.
             dead_letter
                 .story
                 .timestamp
-                .take_if(|millis| retention.expires_soon(*millis));
+                .take_if(|millis| expires_soon(retention, *millis));
         }
         if self.options.keep_identity {
             dead_letter = dead_letter.keep_identity();

@@ -98,7 +98,7 @@ impl TopicFetcher {
                 }
                 TopicQuery::Retention(topic) => {
                     let configs = self.group.topic_settings(&topic, self.timeout());
-                    let retention = configs.ok().and_then(|configs| Retention::of(&configs));
+                    let retention = Retention::of(&configs.unwrap_or_default());
                     Response::RetentionFetched(topic, retention)
                 }
                 TopicQuery::Ids {

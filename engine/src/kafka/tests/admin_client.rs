@@ -14,8 +14,8 @@ fn mock_broker_has_no_topic_settings() {
     let broker = broker(1);
     let admin = admin(&properties(&broker));
     admin.partitions(WAIT_TIMEOUT).expect("a response");
-    let setting = admin.topic_setting(TOPIC, "retention.ms", WAIT_TIMEOUT);
-    assert_eq!(setting, Ok(None));
+    let settings = admin.topic_settings(TOPIC, WAIT_TIMEOUT);
+    assert!(settings.expect("a response").is_empty());
 }
 
 #[test]

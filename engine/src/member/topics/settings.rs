@@ -61,9 +61,12 @@ impl TopicSettings {
         }
     }
 
-    pub(crate) fn on_response(&mut self, topic: &str, retention: Option<Retention>) {
-        if let Some(topic) = self.topics.get_mut(topic) {
-            topic.retention = retention.or(topic.retention).or(Some(Retention::UNKNOWN));
+    /// A failed request keeps what was known.
+    pub(crate) fn on_response(&mut self, topic: &str, retention: Retention) {
+        if let Some(topic) = self.topics.get_mut(topic)
+            && (retention != Retention::UNKNOWN || topic.retention.is_none())
+        {
+            topic.retention = Some(retention);
         }
     }
 

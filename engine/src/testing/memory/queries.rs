@@ -61,7 +61,7 @@ impl MemoryCluster {
                     is_compacted: Some(false),
                     ..Retention::UNKNOWN
                 };
-                Response::RetentionFetched(topic, Some(retention))
+                Response::RetentionFetched(topic, retention)
             }
             TopicQuery::PartitionCount { .. } => {
                 let topics = self
