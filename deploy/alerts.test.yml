@@ -40,7 +40,7 @@ tests:
   - name: a waiting record pages at half of the retention
     interval: 1m
     input_series:
-      - {series: 'keyway_deferred_retention_used_ratio{job="billing",topic="orders"}', values: '0+0.01x60'}
+      - {series: 'keyway_retention_used_ratio{job="billing",topic="orders"}', values: '0+0.01x60'}
       - {series: 'keyway_retention_used_ratio{job="shipping",topic="orders"}', values: '0+0.01x60'}
     alert_rule_test:
       - {eval_time: 48m, alertname: KeywayRetentionAtRisk, exp_alerts: []}

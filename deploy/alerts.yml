@@ -104,9 +104,8 @@ groups:
           summary: '{{ $labels.job }}: records became dead letters'
           runbook: 'docs/runbook.md#dead-letters'
 
-      # Members before 0.1.3 have only the second gauge.
       - alert: KeywayRetentionAtRisk
-        expr: max by (job, topic) (keyway_retention_used_ratio >= 0.5 or keyway_deferred_retention_used_ratio >= 0.5)
+        expr: max by (job, topic) (keyway_retention_used_ratio >= 0.5)
         for: 1m
         labels: {severity: page}
         annotations:

@@ -45,10 +45,11 @@ impl Plan {
     /// Measures one case after another, on this cluster unless a case needs another kind. Reports failed runs on stderr.
     pub fn run(self, shared: &Cluster) -> Vec<CaseResults> {
         let other = self.beside.as_deref().map(OtherBuild::at);
-        let mut cases = self.cases.clone();
-        cases.retain(|case| other.as_ref().is_none_or(|other| other.can_run(case)));
         let mut compared = Vec::new();
-        for cases in cases.chunk_by(|a, b| a.setup.cluster == b.setup.cluster) {
+        for cases in self
+            .cases
+            .chunk_by(|a, b| a.setup.cluster == b.setup.cluster)
+        {
             let dedicated = match cases[0].setup.cluster {
                 ClusterKind::Shared => None,
                 ClusterKind::Tls => Some(TlsCluster::start().cluster),
@@ -74,7 +75,7 @@ impl Plan {
         topics: &mut Topics<'_>,
     ) -> Option<CaseResults> {
         let entrants = entrants(case, &self.program, other);
-        let warm_up = case.warms_up() && other.is_none_or(OtherBuild::has_options);
+        let warm_up = case.warms_up();
         let mut run = |entrant: &Entrant, capacity, label: String| {
             let topic = topics.with(case.load_for(entrant.contender));
             let measured = entrant.run(cluster, case, &topic, RunOptions { capacity, warm_up });
@@ -127,17 +128,6 @@ impl OtherBuild {
             usage: String::from_utf8_lossy(&help.map(|it| it.stdout).unwrap_or_default())
                 .into_owned(),
         }
-    }
-
-    /// Returns false for 0.1.7 and older, which have no warm-up, client properties or outputs from async handlers.
-    fn has_options(&self) -> bool {
-        self.usage.contains("--warm-up")
-    }
-
-    fn can_run(&self, case: &Case) -> bool {
-        let needs_options =
-            case.setup.cluster == ClusterKind::Tls || (case.has_outputs() && case.work.is_async());
-        self.has_options() || !needs_options
     }
 
     /// Returns the contender that this build runs beside that one: the same, or else the one without its setting.

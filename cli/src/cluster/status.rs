@@ -26,8 +26,6 @@ pub(crate) struct Status {
     pub(crate) error: Option<String>,
     #[serde(default, skip_serializing)]
     pub(crate) not_ready: Vec<NotReady>,
-    /// Null for members before 0.1.2.
-    #[serde(default)]
     pub(crate) verdict: Value,
     #[serde(skip)]
     pub(crate) severity: Option<u8>,
@@ -38,7 +36,6 @@ pub(crate) struct Status {
     pub(crate) longest_lanes: Vec<Lane>,
     #[serde(default, skip_serializing)]
     pub(crate) routes: Vec<Route>,
-    /// Missing from members before 0.1.3.
     #[serde(default, skip_serializing)]
     pub(crate) waits: Vec<Wait>,
     pub(crate) totals: Totals,

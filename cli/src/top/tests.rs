@@ -15,6 +15,7 @@ fn member(partition: i32, offsets: impl IntoIterator<Item = i64>) -> Source {
     let mut source = Source::new("url".to_owned());
     source.update(Ok(json!({
         "group": "billing", "member": "m", "totals": {"remaining": 31, "committed_lag": 40_000}, "recent": {},
+        "verdict": null,
         "troubles": offsets.into_iter().map(problem).collect::<Vec<_>>(),
         "partitions": [{"topic": "orders", "partition": partition, "remaining": 31, "window": "fddw"}],
     })));
