@@ -8,7 +8,7 @@
 //!
 //! Numbers are big-endian. A null value (tombstone) means that the state was cleared.
 //!
-//! The header `keyway.partitions` has the source's partition count, as decimal text. Releases before 0.1.2 write none.
+//! The header `keyway.partitions` has the source's partition count, as decimal text. A stored entry may lack it.
 
 use keyway::Record;
 

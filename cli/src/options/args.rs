@@ -67,8 +67,8 @@ pub(crate) struct Args {
     pub(crate) order_by: Option<KeySelector>,
 
     /// Key isolation: leave the backlog of a stuck or slow key in Kafka, so that it never stalls its partition. Without
-    /// this option, only failing or overloaded keys that block a partition of an uncompacted topic are deferred. Set it to false while
-    /// the group has members older than 0.1.2. The topic's retention must outlast the backlog
+    /// this option, only failing or overloaded keys that block a partition of an uncompacted topic are deferred.
+    /// The topic's retention must outlast the backlog
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::parse::switch)]
     pub(crate) defer_keys: Option<bool>,
 
@@ -376,7 +376,7 @@ pub(crate) enum CausalScope {
 pub(crate) enum MapFormat {
     /// With a checksum that detects an offset translated by MirrorMaker 2
     Compact,
-    /// For groups with members of Keyway 0.1.0 or of Java's Parallel Consumer. A MirrorMaker 2 failover can lose records
+    /// For groups with members of Java's Parallel Consumer. A MirrorMaker 2 failover can lose records
     Java,
 }
 

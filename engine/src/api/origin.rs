@@ -21,7 +21,7 @@ pub(crate) const REPLAY_HEADER: &str = "keyway.replay";
 /// The last field of [`REPLAY_HEADER`], since a group's name can have any character.
 const GROUP_FIELD: &str = ";group=";
 
-/// Precedes the group, where 0.1.6 ignores it.
+/// Precedes [`GROUP_FIELD`].
 const HAD_OUTPUTS_FIELD: &str = ";had_outputs=true";
 
 /// Returns true for a header that only a replay sends.

@@ -195,7 +195,7 @@ fn section_stays_while_its_progress_does() {
 
 #[test]
 fn leftover_shard_is_no_dropped_rider() {
-    // With the lower limit the descriptor does not fit, so the shard is a plain rider, as in 0.1.5.
+    // With the lower limit the descriptor does not fit, so the shard is a plain rider.
     for (limit, has_sections) in [(4_096, true), (70, false)] {
         let mut engine = run_one(causal().map_format(MapFormat::Java).metadata_limit(limit));
         assert_eq!(sections(&engine).is_some(), has_sections);

@@ -165,7 +165,7 @@ fn indexes_count_declared_messages() {
             Ok(Some(framed(1, &payload)))
         );
     }
-    // As Python and release 0.1.2 write it.
+    // As Python writes it.
     assert_eq!(json_of(&implicit, &[4, 0, 2, 8, 5]), expected);
     assert!(
         json_of(&explicit, &[4, 0, 0])

@@ -1,4 +1,4 @@
-//! How serde types map to Avro. Release 0.1.2 passes these tests too, so none of their values may change.
+//! How serde types map to Avro. Topics hold these bytes, so none of the values may change.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -51,7 +51,7 @@ pub struct Story {
     pub partition: i32,
     /// The record's offset.
     pub offset: i64,
-    /// The id of the record's topic, if the member knew it. Versions up to 0.1.4 wrote none.
+    /// The id of the record's topic, if the dead letter has it.
     pub topic_id: Option<TopicId>,
     /// The record's timestamp in milliseconds since the Unix epoch, if it had one.
     pub timestamp: Option<i64>,

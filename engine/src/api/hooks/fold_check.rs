@@ -212,7 +212,7 @@ impl Preparation {
         let Some(check) = &self.fold else {
             return Ok(Ok(()));
         };
-        // A member commits a descriptor, or in version 0.1.5 at least the leader epoch of a record. Kafka's reset commits neither.
+        // A member's commit has a descriptor, or if it predates them at least the leader epoch of a record. Kafka's reset commits neither.
         let is_bare = check.stored.is_none() && !check.has_leader_epoch;
         let (mut has_entries, mut has_epochs) = (false, false);
         // An aborted transaction moves the end offset too.

@@ -109,8 +109,7 @@ impl Builder {
     /// no [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) or observer. An observer whose
     /// [`asks_about_records`](crate::Observer::asks_about_records) returns false does not count.
     ///
-    /// Turn it off while the group has members older than 0.1.2: they discard such commits and reprocess
-    /// records, or stop if they use transactions. It applies to routes that order by key or with
+    /// It applies to routes that order by key or with
     /// [`order_by`](Self::order_by), except with `batch_same_lane`, `latest_wins`, causal delivery or
     /// [`MapFormat::Java`](crate::MapFormat::Java).
     ///

@@ -165,7 +165,7 @@ impl Builder {
     /// Sets the format in which commits store the hole map; both are always read. Default: [`MapFormat::Compact`], which
     /// detects that MirrorMaker 2 has copied it to another cluster.
     ///
-    /// Choose [`MapFormat::Java`] while the group has members of Keyway 0.1.0 or may return to Java's Parallel Consumer
+    /// Choose [`MapFormat::Java`] while the group may return to Java's Parallel Consumer
     /// without `keyway group scrub`, and for a broker that counts `offset.metadata.max.bytes` in bytes.
     pub fn map_format(mut self, format: MapFormat) -> Self {
         self.map_format = format;

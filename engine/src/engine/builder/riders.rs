@@ -25,8 +25,7 @@ impl Builder {
     /// next reader gets [`Rider::Dropped`](crate::Rider::Dropped). The supplier is called again at the next commit, or after
     /// a backoff of 1 s to 60 s if the partition is idle.
     ///
-    /// Every member of the group must understand riders. Java's Parallel Consumer does not. Together with
-    /// [`Builder::causal`], every member must run 0.1.3 or later.
+    /// Every member of the group must understand riders. Java's Parallel Consumer does not.
     pub fn rider(
         self,
         supplier: impl Fn(&RiderContext) -> Option<Vec<u8>> + Send + Sync + 'static,

@@ -80,8 +80,7 @@ impl Builder {
     /// Each assignment waits for one commit before its first record. After two crashes in a row, the member runs slowly until
     /// it has found the record, or for a minute.
     ///
-    /// Together with another rider or [`Builder::causal`], every member must run 0.1.3 or later. It can't be used in a stage
-    /// that joins topics.
+    /// It can't be used in a stage that joins topics.
     #[doc(alias("poison pill", "poison message", "crash loop", "delivery count"))]
     pub fn remember_failures(mut self) -> Self {
         self.remembers_failures = true;

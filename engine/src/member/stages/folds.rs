@@ -137,7 +137,7 @@ impl Stages {
     }
 }
 
-/// The member continues, since version 0.1.5 can write the same commit, and so does a reset that restores an expired offset.
+/// The member continues, since a commit that predates descriptors can look the same, and so does a reset that restores an expired offset.
 fn report_fold_reset(cx: &mut Context, partition: &TopicPartition, offset: i64) {
     let error = "the fold has state, but its commit looks like that of a reset by another tool. If that has moved the offset \
         forwards, the state lacks the skipped records: fold again with a new stage name and a new changelog";

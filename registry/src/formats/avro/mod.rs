@@ -6,8 +6,8 @@
 //!                        '--> json
 //! ```
 //!
-//! No library fits. `serde_avro_fast` compiles in an LGPL crate, and `apache-avro` maps serde types differently than
-//! release 0.1.2 did.
+//! No library fits. `serde_avro_fast` compiles in an LGPL crate, and `apache-avro` maps serde types differently, which
+//! would change what is stored.
 
 mod content;
 mod de;

@@ -2,7 +2,7 @@
 //! the indexes as zigzag varints, or a single zero for the first message.
 //!
 //! Confluent's Java serializer counts the messages that the schema's text declares. A descriptor also has an entry message
-//! for each `map` field, which its Python serializer and Keyway 0.1.2 count too.
+//! for each `map` field, which its Python serializer counts too.
 
 use prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::MessageDescriptor;
