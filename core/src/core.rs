@@ -21,7 +21,6 @@ mod gate;
 mod invariants;
 mod merge;
 mod pipelining;
-pub(crate) mod released;
 mod reports;
 mod reruns;
 mod scheduling;

@@ -28,13 +28,12 @@
 //! | kind | where | used by |
 //! |---|---|---|
 //! | internal: `Config`, `Action`, and the hidden methods of [`Core`] | the hidden module `internal` | Keyway's own drivers; not promised |
-//! | compatibility only: [`CoreConfig`], [`Command`], [`Core::new`], the setters | `src/core/released/` | programs written against a release |
 //! | shared: the rest | the crate root | both |
 //!
 //! A new kind of action is a variant of `Action` in `src/base/action.rs`, with a large payload in a `Box`. The step
 //! that decides on it pushes it to the core's queue `actions`. If time triggers it, `tick` calls that step, and
 //! `next_deadline` includes its deadline. The compiler then lists the drivers that must execute it; the engine's is
-//! `member/actions.rs`. [`Command`] gains no variant, so released programs never get it.
+//! `member/actions.rs`.
 //!
 //! The crate also has the structures that the engine's threads share: [`WorkQueue`] between the poll thread and a
 //! pinned worker, a ready queue for the workers of a pool, and [`Leases`], which let a worker check that a partition is
@@ -83,11 +82,6 @@ pub use base::{
     Work, WorkerIndex,
 };
 pub use core::Core;
-#[allow(clippy::disallowed_types)]
-pub use core::released::{
-    Command, CoreConfig, Finished, Lens, Pace, Report, RouteConfig, Sent, Survey, Tally, Turn,
-    Whose,
-};
 pub use parts::ordering::{LaneNames, Ordering};
 pub use parts::stats::histogram::Durations;
 pub use parts::stats::{AttemptError, ErrorKind};

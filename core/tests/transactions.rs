@@ -354,7 +354,7 @@ fn rejected_dead_letter_blocks_its_lane() {
     );
 }
 
-/// If a slow transaction did not limit the size of the next (`Core::transaction_was_slow`), each would include all
+/// If a slow transaction did not limit the size of the next (`Speed::TooSlow`), each would include all
 /// eight records, and none would ever commit.
 #[test]
 fn transaction_size_adapts_to_duration() {

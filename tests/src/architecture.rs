@@ -329,59 +329,6 @@ fn core_layers_have_no_cycles() {
     }
 }
 
-/// Returns the name after each occurrence of these keywords in the core's `released/`, such as `pub fn`.
-fn released_names(keywords: &[&str]) -> Vec<String> {
-    let mut names = Vec::new();
-    for source in sources_below("core/src/core/released", str::to_owned) {
-        let words = words(source.tokens);
-        let declarations = words.windows(keywords.len() + 1);
-        let declarations = declarations.filter(|words| words[..keywords.len()] == *keywords);
-        names.extend(declarations.map(|words| words[keywords.len()].clone()));
-    }
-    assert!(!names.is_empty(), "no {keywords:?} in released/");
-    names
-}
-
-/// Returns the text of each token, at any depth.
-fn words(tokens: impl IntoIterator<Item = TokenTree>) -> Vec<String> {
-    let flatten = |token| match token {
-        TokenTree::Group(group) => words(group.stream()),
-        other => vec![other.to_string()],
-    };
-    tokens.into_iter().flat_map(flatten).collect()
-}
-
-#[test]
-fn released_items_are_linted() {
-    let lints = include_str!("../../clippy.toml");
-    for name in released_names(&["pub", "fn"]) {
-        let path = format!("\"keyway_core::Core::{name}\"");
-        assert!(lints.contains(&path), "add {path} to clippy.toml");
-    }
-    for name in [["pub", "struct"], ["pub", "enum"]]
-        .map(|kind| released_names(&kind))
-        .concat()
-    {
-        let path = format!("\"keyway_core::{name}\"");
-        assert!(lints.contains(&path), "add {path} to clippy.toml");
-    }
-}
-
-/// Clippy can't tell a renamed re-export from its original.
-#[test]
-fn drivers_import_no_renamed_type() {
-    let renamed = released_names(&["as"]);
-    for folder in ["engine/src", "tests/sim", "tests/causal-sim", "core/tests"] {
-        for source in sources_below(folder, str::to_owned) {
-            let words = words(source.tokens);
-            let paths = words.split(|word| word == "keyway_core").skip(1);
-            let mut imported = paths.flat_map(|path| path.iter().take_while(|word| *word != ";"));
-            let old = imported.find(|name| renamed.contains(name));
-            assert_eq!(old, None, "{folder}: {:?} uses an old name", source.module);
-        }
-    }
-}
-
 #[test]
 fn cycles_are_found() {
     let files = [
