@@ -114,14 +114,12 @@ fn stale_records_are_dropped() {
 
 #[test]
 fn stale_retry_does_not_delay_new_assignment() {
-    let mut config = pinned(1);
-    // Otherwise the attempts, with their backoff, would outlast the assignment.
-    config.routes[0].max_call_time = None;
-    let mut fixture = Fixture::new(config);
+    let mut fixture = Fixture::new(pinned(1));
     fixture.arrive(&[(0, "a")]);
     fixture.fail(&[0]);
     fixture.with(|core, _| core.revoked(SLOT));
-    fixture.assign(0, Some(0), None);
+    // With the same commit, the attempts and their backoff would outlast the assignment.
+    fixture.assign(0, None, None);
     fixture.arrive(&[(0, "a")]);
     assert_eq!(fixture.running(), [0]);
     assert_eq!(fixture.attempt(0), 1, "the attempt count is reset");

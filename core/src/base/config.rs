@@ -82,9 +82,8 @@ pub struct RouteSettings {
     pub dead_letter_rate: Option<LetterBound>,
     /// The same for dead letters without a success between them.
     pub dead_letter_streak: Option<u32>,
-    /// Set to isolate records that crash the dependency, and to keep attempts beyond an assignment: how long other
-    /// records wait for a call that must run apart from them.
-    pub max_call_time: Option<Duration>,
+    /// How long other records wait for a call that may crash the dependency, and so must run apart from them.
+    pub max_call_time: Duration,
     /// True if all calls go to the same host.
     pub has_one_host: bool,
     /// True if the run must end soon, even by giving up records in an outage.
@@ -110,7 +109,7 @@ impl Default for RouteSettings {
             dead_letters: false,
             dead_letter_rate: None,
             dead_letter_streak: None,
-            max_call_time: Some(Duration::from_secs(300)),
+            max_call_time: Duration::from_secs(300),
             has_one_host: false,
             is_finite: false,
             is_strict: false,

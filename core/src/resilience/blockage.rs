@@ -341,12 +341,11 @@ impl Resilience {
             && self.frees_keys()
     }
 
-    /// Returns true if the attempts are limited, and a key continues after the last. The released `CoreConfig` has no `onsets`, and
-    /// keeps its behaviour.
+    /// Returns true if the attempts are limited, and a key continues after the last.
     fn frees_keys(&self) -> bool {
         let retry = &self.config.retry;
         let continues = retry.exhausted == Exhausted::Skip
             || (retry.exhausted == Exhausted::DeadLetter && self.config.dead_letters);
-        continues && retry.attempts.is_some() && self.onsets.is_some()
+        continues && retry.attempts.is_some()
     }
 }

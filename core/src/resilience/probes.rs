@@ -14,14 +14,13 @@ pub(crate) struct ProbeQuery<'a> {
     pub(crate) count: u32,
     /// True to sample one partition after the other. The newest record of all may be in one that has only bad records.
     pub(crate) is_by_partition: bool,
-    onsets: Option<&'a Onsets>,
+    onsets: &'a Onsets,
 }
 
 impl ProbeQuery<'_> {
     /// Returns in the onsets of how many outages a record was. Each makes it a worse probe.
     pub(crate) fn strikes(&self, slot: PartitionSlot, offset: Offset) -> u8 {
-        self.onsets
-            .map_or(0, |onsets| onsets.strikes((slot, offset)))
+        self.onsets.strikes((slot, offset))
     }
 }
 
@@ -88,7 +87,7 @@ impl Resilience {
             candidates,
             count: circuit.sampler.count(candidates),
             is_by_partition: false,
-            onsets: self.onsets.as_deref(),
+            onsets: &self.onsets,
         })
         .is_some();
         if is_chosen {
@@ -115,7 +114,7 @@ impl Resilience {
                 candidates: ProbeCandidates::NeverFailed,
                 count,
                 is_by_partition: true,
-                onsets: self.onsets.as_deref(),
+                onsets: &self.onsets,
             })
         };
         self.limit.by_timeouts.canary.choose(sample, now);

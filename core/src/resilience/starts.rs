@@ -52,9 +52,10 @@ impl Resilience {
     /// Returns until when a record must wait because it may crash the dependency. Probes start one at a time anyway.
     #[inline]
     pub(crate) fn crash_wait(&self, at: &TaskRef, now: Timestamp) -> Option<Timestamp> {
-        let onsets = self.onsets.as_ref();
-        let onsets = onsets.filter(|onsets| onsets.has_strikes() && !self.is_breaker_tripped())?;
-        onsets.blocked_until((at.slot, at.offset), now)
+        if !self.onsets.has_strikes() || self.is_breaker_tripped() {
+            return None;
+        }
+        self.onsets.blocked_until((at.slot, at.offset), now)
     }
 
     /// Returns until when a lane must wait for its tenant's breaker.
@@ -79,8 +80,8 @@ impl Resilience {
         if let Some((tenant, tenants)) = tenant.zip(self.tenants.as_mut()) {
             tenants.update(tenant, |state| state.record_start(at, lane, now));
         }
-        if let Some(onsets) = self.onsets.as_mut().filter(|onsets| onsets.has_strikes()) {
-            onsets.record_start((at.slot, at.offset), now);
+        if self.onsets.has_strikes() {
+            self.onsets.record_start((at.slot, at.offset), now);
         }
     }
 

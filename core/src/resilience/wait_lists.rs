@@ -111,8 +111,6 @@ impl Resilience {
 
     /// Returns true if a record may have crashed the dependency, and so shares a batch only with others like it.
     pub(crate) fn is_crash_suspect(&self, record: (PartitionSlot, Offset)) -> bool {
-        self.onsets
-            .as_ref()
-            .is_some_and(|onsets| onsets.is_suspect(record))
+        self.onsets.is_suspect(record)
     }
 }

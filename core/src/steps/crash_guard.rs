@@ -237,10 +237,7 @@ impl<P> CrashHandler<'_, P> {
             || self
                 .next_quarantined(self.is_probe_due(now), |_| true)
                 .is_some();
-        let limit = self
-            .routes
-            .iter()
-            .filter_map(|route| route.config.max_call_time);
+        let limit = self.routes.iter().map(|route| route.config.max_call_time);
         must_drain.then(|| so_far.unwrap_or(now.after(limit.max().unwrap_or(Duration::ZERO))))
     }
 

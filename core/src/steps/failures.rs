@@ -52,11 +52,7 @@ impl<P> FailureHandler<'_, P> {
         lane.mark_failed(at.offset);
         lane.back_off(now.after(delay));
         let partition = &mut self.partitions[at.slot.index()];
-        let is_tracked = self.routes[partition.route.index()]
-            .config
-            .max_call_time
-            .is_some();
-        if is_tracked && let Ok(position) = lane.failure_index(at.offset) {
+        if let Ok(position) = lane.failure_index(at.offset) {
             let clock = (self.stats.wall(), now);
             partition
                 .attempts

@@ -115,7 +115,7 @@ fn route(settings: &Settings, plan: &RoutePlan, pool: &WorkerPool) -> RouteSetti
         dead_letters: dead_letters.is_some(),
         dead_letter_rate: dead_letters.and_then(DeadLetters::bound),
         dead_letter_streak: dead_letters.and_then(DeadLetters::max_in_a_row),
-        max_call_time: Some(plan.stuck_after),
+        max_call_time: plan.stuck_after,
         // Only the command sets this, and it has one URL.
         has_one_host: settings.admin_api.is_some(),
         is_finite: settings.ends_when_idle || settings.record_limit.is_some(),

@@ -149,7 +149,7 @@ fn core_config(scenario: &Scenario, kind: Kind, seed: u64) -> Config<Record> {
             .overload
             .map(|(policy, _)| policy)
             .unwrap_or_default(),
-        max_call_time: Some(Duration::from_secs(60)),
+        max_call_time: Duration::from_secs(60),
         has_early_probes: scenario.has_early_probes,
         ..route.clone()
     };
