@@ -84,7 +84,6 @@ impl Bench {
             match action {
                 Action::Dispatch(route, worker, work) => self.finish_work(route, worker, work),
                 Action::Commit(plan) => {
-                    let plan = plan.commit;
                     let partitions = plan
                         .partitions
                         .iter()

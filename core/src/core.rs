@@ -260,10 +260,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         if let Some(event) = guard.and_then(|guard| guard.events.pop_front()) {
             return Some(Action::Crash(event));
         }
-        if let Some(mut action) = self.actions.pop_front() {
-            if let Action::Commit(plan) | Action::Transact(plan, _) = &mut action {
-                self.fill_plan(plan);
-            }
+        if let Some(action) = self.actions.pop_front() {
             return Some(action);
         }
         invariants::debug_check(self);

@@ -101,7 +101,7 @@ pub mod internal {
     pub use crate::base::{
         Acknowledged, Action, Assignment, BatchLimit, CommitOverflow, CrashEvent, CrashLoop,
         FailureCause, Filter, KeyDeferral, MergePlace, MergeSettings, Mutant, OverloadHooks,
-        OverloadPolicy, Plan, Pushback, RouteSettings, Speed, Symptom, TaskResult, TenantFn,
+        OverloadPolicy, Pushback, RouteSettings, Speed, Symptom, TaskResult, TenantFn,
         TenantHealth, TenantStatus, TransactionEnd, WaitReason, Waits, WorkerReport, mutated,
     };
     pub use crate::core::{Config, LedgerSetup, Pipelining, check_invariants};

@@ -59,13 +59,12 @@ impl Process {
         fixture.advance_clock(COMMIT_INTERVAL);
         while fixture.core.commit_in_flight().is_some() {
             for part in &fixture.last_plan().partitions {
-                let ledger = fixture.ledgers.get(&part.slot);
                 self.stored[part.slot.index()] = Restored {
-                    committed: Some(part.map.base()),
-                    start: part.map.base(),
-                    map: Some(part.map.clone()),
+                    committed: Some(part.progress.committed()),
+                    start: part.progress.committed(),
+                    map: Some(part.progress.clipped()),
                     leader_epoch: part.leader_epoch,
-                    rider: ledger.map_or(Rider::None, |ledger| {
+                    rider: part.ledger.as_ref().map_or(Rider::None, |ledger| {
                         let mut sections = Sections::default();
                         sections.ledger = Some(ledger.encode(usize::MAX));
                         Rider::Present(sections.encode())

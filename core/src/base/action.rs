@@ -1,18 +1,14 @@
 //! What the core asks its driver to do.
 
-use std::collections::BTreeMap;
-
-use keyway_offsets::{Offset, Progress};
-use keyway_rider::ledger::Ledger;
-use keyway_rider::{MapFormat, StateFault};
+use keyway_offsets::Offset;
+use keyway_rider::StateFault;
 
 use super::circuit::CircuitState;
 use super::crashes::CrashEvent;
-use super::events::CommitPlan;
+use super::events::{CommitPlan, Transaction};
 use super::ids::{Epoch, LaneIndex, MergePlace, PartitionSlot, PlanId, RouteId, WorkerIndex};
-use super::rider::PlannedRider;
 use super::work::{TaskRef, Work};
-use super::writes::{DeadLetter, Sending, Staged};
+use super::writes::{DeadLetter, Sending};
 
 /// Something that the driver must do, from `next_action`. The driver also polls the core for other work, as with
 /// `next_catch_up` and `next_deadline`.
@@ -30,9 +26,9 @@ pub enum Action<P> {
     /// The worker is idle and gets no more records: its thread may exit.
     Retire(RouteId, WorkerIndex),
     /// Commit the plan. Respond with `commit_finished`.
-    Commit(Box<Plan>),
+    Commit(Box<CommitPlan>),
     /// Commit the plan in one transaction with the staged records of each partition. Respond with `transaction_ended`.
-    Transact(Box<Plan>, Vec<Vec<Staged<P>>>),
+    Transact(Box<Transaction<P>>),
     /// Send the stored commits again. Respond with `keep_alive_finished`.
     KeepAlive(KeepAlive),
     /// Produce the record's outputs. Respond with `outputs_written`, `outputs_failed` or `outputs_not_sent`.
@@ -69,21 +65,6 @@ pub enum Action<P> {
     Stop(StopCause),
     /// Stop the member, since a partition can't progress under the metadata limit.
     CommitOverflow(CommitOverflow),
-}
-
-/// A commit, and all that its offset metadata is made of.
-#[derive(Debug)]
-pub struct Plan {
-    /// The offset, hole map and rider of each partition.
-    pub commit: CommitPlan,
-    /// The format of the hole maps.
-    pub format: MapFormat,
-    /// For the partitions with deferred keys, the whole map and the key offsets. They are stored in place of its map.
-    pub with_key_offsets: BTreeMap<PartitionSlot, Progress>,
-    /// The application's riders, for the partitions whose planned rider is the gate's.
-    pub beside_gate: BTreeMap<PartitionSlot, PlannedRider>,
-    /// The failure ledgers that are not empty.
-    pub ledgers: BTreeMap<PartitionSlot, Ledger>,
 }
 
 /// A request to recommit the stored offsets of these partitions. Respond with [`Core::keep_alive_finished`](crate::Core::keep_alive_finished); nothing

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use keyway_offsets::{HoleMap, Limits, Offset, Progress};
-use keyway_rider::{CommitText, Rider, StateCell};
+use keyway_rider::ledger::Ledger;
+use keyway_rider::{CommitText, MapFormat, Rider, StateCell};
 
 use super::ids::{Epoch, LaneId, MergePlace, PartitionSlot, PlanId};
 use super::rider::PlannedRider;
@@ -91,12 +92,16 @@ pub struct PartitionPlan {
     pub slot: PartitionSlot,
     /// The epoch of the partition's assignment.
     pub epoch: Epoch,
-    /// The offset to commit and the hole map above it, up to the first record of a deferred key.
-    pub map: HoleMap,
+    /// The offset to commit, the hole map, and the offsets of deferred keys.
+    pub progress: Progress,
     /// The newest leader epoch among all records read of the partition.
     pub leader_epoch: Option<i32>,
-    /// The rider to store with the hole map.
+    /// The application's rider.
     pub rider: PlannedRider,
+    /// The causal gate's rider. If it and the hole map don't both fit, the hole map is dropped.
+    pub shard: Option<Vec<u8>>,
+    /// The failure ledger, unless it is empty.
+    pub ledger: Option<Ledger>,
     /// True if only the rider can have changed. If it has not, skip the commit and respond with
     /// [`CommitAnswer::Unchanged`].
     pub rider_only: bool,
@@ -111,6 +116,8 @@ pub struct CommitPlan {
     pub reason: CommitReason,
     /// The limits of the offset metadata, lowered to what the broker is known to accept.
     pub limits: Limits,
+    /// The format of the hole maps.
+    pub format: MapFormat,
     /// The commit of each partition, ordered by partition slot.
     pub partitions: Vec<PartitionPlan>,
 }

@@ -22,10 +22,10 @@ pub enum RiderSource {
     State,
 }
 
-/// The rider to store for one partition of a commit plan.
+/// The application's rider for one partition of a commit plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlannedRider {
-    /// No rider: the hole map is stored without an envelope.
+    /// No rider.
     Nothing,
     /// The marker that a rider is missing.
     Marker(Missing),
@@ -33,8 +33,6 @@ pub enum PlannedRider {
     Ask,
     /// The partition's state, as of the commit plan's snapshot.
     State(StateSnapshot),
-    /// The causal gate's rider. If rider and hole map don't both fit, the hole map is dropped and the rider is kept.
-    Gate(Vec<u8>),
 }
 
 /// The reason why a rider is missing.

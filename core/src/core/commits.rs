@@ -4,16 +4,15 @@ use keyway_offsets::{HoleMap, Offset, Progress};
 use keyway_rider::MapFormat;
 
 use super::Core;
-use crate::base::KeepAlive;
 use crate::base::{
-    CommitAnswer, CommitFinished, CommitReason, Gate, Mutant, PartitionAnswer, PartitionSlot, Plan,
-    PlanId, Timestamp, mutated,
+    CommitAnswer, CommitFinished, CommitReason, Gate, KeepAlive, Mutant, PartitionAnswer,
+    PartitionSlot, PlanId, Timestamp, mutated,
 };
 use crate::state::partition::{Partition, Phase};
 use crate::steps::commits::CommitMark;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Returns the hole map format of the plan in flight, or else of the next one. It falls back to Java's when the
+    /// Returns the hole map format of the next plan. It falls back to Java's when the
     /// broker rejects compact metadata that is within the cap.
     pub fn map_format(&self) -> MapFormat {
         self.commits.format()
@@ -84,29 +83,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.roll_back_uncommittable(now);
         }
         self.commit_handler().send_plan(draft, now)
-    }
-
-    /// Adds what is stored beside the plan's maps, for the assignments that still last.
-    pub(super) fn fill_plan(&self, plan: &mut Plan) {
-        for part in &plan.commit.partitions {
-            let (slot, partition) = (part.slot, &self.partitions[part.slot.index()]);
-            if partition.epoch != part.epoch {
-                continue;
-            }
-            if let Some(progress) = &partition.planned_progress {
-                plan.with_key_offsets.insert(slot, progress.clone());
-            }
-            if let Some(rider) = partition.rider.beside_gate() {
-                plan.beside_gate.insert(slot, rider.clone());
-            }
-            if let Some(ledger) = partition
-                .ledger
-                .planned()
-                .filter(|ledger| !ledger.is_empty())
-            {
-                plan.ledgers.insert(slot, ledger.clone());
-            }
-        }
     }
 
     /// Forces a redundant commit of one partition, to test whether the broker accepts commits. Does nothing if a

@@ -53,8 +53,6 @@ pub(crate) struct Partition<P> {
     pub(crate) overflow: OverflowWatch,
     /// The last known committed offset.
     pub(crate) committed_offset: Option<Offset>,
-    /// The map and key offsets of the latest commit plan, if it has key offsets.
-    pub(crate) planned_progress: Option<Progress>,
     pub(crate) keep_alive_state: KeepAliveState,
     pub(crate) timestamps: Timestamps,
     pub(crate) map: HoleMapPressure,
@@ -102,7 +100,6 @@ impl<P> Partition<P> {
             committed: CommitState::default(),
             overflow: OverflowWatch::default(),
             committed_offset: None,
-            planned_progress: None,
             keep_alive_state: KeepAliveState::default(),
             timestamps: Timestamps::default(),
             map: HoleMapPressure::default(),

@@ -375,7 +375,7 @@ impl<'s> Member<'s> {
                 }
                 Action::Pause(slot) => self.client.set_paused(slot.index(), true),
                 Action::Resume(slot) => self.client.set_paused(slot.index(), false),
-                Action::Commit(plan) => self.commit(&plan.commit),
+                Action::Commit(plan) => self.commit(&plan),
                 _ => {}
             }
         }
@@ -402,7 +402,7 @@ impl<'s> Member<'s> {
 
     fn commit(&mut self, plan: &CommitPlan) {
         let partitions = plan.partitions.iter().map(|part| {
-            let map = CommitMap::in_format(self.core.map_format(), &part.map, &plan.limits);
+            let map = CommitMap::in_format(plan.format, &part.progress.clipped(), &plan.limits);
             PartitionAnswer::new(part, &map.with(&Offer::Nothing), CommitAnswer::Stored)
         });
         let finished = CommitFinished {

@@ -16,13 +16,13 @@ impl<G: Gate<u64>> Fixture<G> {
 
     /// Returns the hole map of partition slot 0 in the latest commit plan.
     pub(crate) fn planned_map(&self) -> &HoleMap {
-        &self
-            .last_plan()
+        self.last_plan()
             .partitions
             .iter()
             .find(|partition| partition.slot.0 == 0)
             .expect("slot 0")
-            .map
+            .progress
+            .map()
     }
 
     /// Responds to the latest commit plan, with the same result for each partition.
@@ -47,7 +47,7 @@ impl<G: Gate<u64>> Fixture<G> {
             .iter()
             .map(|partition| {
                 let map =
-                    CommitMap::in_format(self.core.map_format(), &partition.map, &plan.limits);
+                    CommitMap::in_format(plan.format, &partition.progress.clipped(), &plan.limits);
                 let text = map.with(&Offer::Nothing);
                 PartitionAnswer::new(partition, &text, answer(partition.slot.0))
             })

@@ -13,14 +13,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{Action, Assignment, Config, CrashEvent, MergePlace, Plan};
+use keyway_core::internal::{Action, Assignment, Config, CrashEvent, MergePlace};
 use keyway_core::{
     Arrival, CircuitState, CommitPlan, Core, DeadLetter, Epoch, Gate, KeepAlive, LaneIndex,
     LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending, Staged,
     StopCause, Task, Timestamp, Work, WorkerIndex,
 };
 use keyway_offsets::{HoleMap, Offset, OffsetRange};
-use keyway_rider::ledger::Ledger;
 use keyway_rider::{Rider, StateCell, StateFault};
 
 pub(crate) use self::settings::{
@@ -61,8 +60,6 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
     calls: Vec<Vec<(u32, i64)>>,
     pub(crate) reopened: Vec<(WorkerIndex, LaneIndex)>,
     pub(crate) plans: Vec<CommitPlan>,
-    /// The failure ledgers of the latest plan.
-    pub(crate) ledgers: BTreeMap<PartitionSlot, Ledger>,
     pub(crate) keep_alive: Option<KeepAlive>,
     pub(crate) crash_events: Vec<CrashEvent>,
     /// The records of the transaction in flight, grouped by partition.
@@ -137,7 +134,6 @@ impl<G: Gate<u64>> Fixture<G> {
             calls: Vec::new(),
             reopened: Vec::new(),
             plans: Vec::new(),
-            ledgers: BTreeMap::new(),
             keep_alive: None,
             crash_events: Vec::new(),
             open_transaction: None,
@@ -284,10 +280,10 @@ impl<G: Gate<u64>> Fixture<G> {
                     }
                 }
                 Action::Reopen(_, worker, lane) => self.reopened.push((worker, lane)),
-                Action::Commit(plan) => self.keep_plan(*plan),
-                Action::Transact(plan, staged) => {
-                    self.keep_plan(*plan);
-                    let twice = self.open_transaction.replace(staged);
+                Action::Commit(plan) => self.plans.push(*plan),
+                Action::Transact(transaction) => {
+                    self.plans.push(transaction.plan);
+                    let twice = self.open_transaction.replace(transaction.staged);
                     assert!(twice.is_none(), "two transactions at once");
                 }
                 Action::TakeBack(_, worker) => self.take_backs.push(worker),
@@ -332,11 +328,6 @@ impl<G: Gate<u64>> Fixture<G> {
                 }
             }
         }
-    }
-
-    fn keep_plan(&mut self, plan: Plan) {
-        self.plans.push(plan.commit);
-        self.ledgers = plan.ledgers;
     }
 
     pub(crate) fn release(&mut self, offset: i64) {

@@ -62,7 +62,7 @@ impl EncodedMetadata {
     ) -> CommitOffset<'m> {
         CommitOffset {
             tp: name.clone(),
-            offset: part.map.base().get(),
+            offset: part.progress.committed().get(),
             leader_epoch: part.leader_epoch,
             metadata: &self.text.text,
         }

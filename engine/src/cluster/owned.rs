@@ -222,7 +222,7 @@ impl OwnedPartitions {
     /// Records a commit that is about to be sent.
     pub(crate) fn record_sent(&self, part: &PartitionPlan, metadata: &str) {
         self.with_assignment((part.slot, part.epoch), |it| {
-            it.sent.on_sent(part.map.base().get(), metadata);
+            it.sent.on_sent(part.progress.committed().get(), metadata);
         });
     }
 

@@ -1,6 +1,6 @@
 //! Executes the core's actions. This is the engine's only match on them.
 
-use keyway_core::internal::{Action, CommitOverflow, Plan, TransactionEnd};
+use keyway_core::internal::{Action, CommitOverflow, TransactionEnd};
 use keyway_core::{
     CommitPlan, DeadLetter, PartitionSlot, RouteId, Sending, Staged, Timestamp, Transaction,
     WorkerIndex,
@@ -14,7 +14,7 @@ use crate::api::errors::stop::StopReason;
 use crate::api::record::Message;
 use crate::cluster::Cluster;
 use crate::cluster::causal_header::Stamp;
-use crate::cluster::metadata::encoder::MapEncoding;
+use crate::cluster::metadata::encoder::{MapEncoding, Trim};
 use crate::kafka::TopicPartition;
 
 /// Actions that are batched and executed after all others.
@@ -58,11 +58,11 @@ impl<C: Cluster> Member<C> {
                 Action::Retire(route, worker) => self.handlers.pool_mut(route).retire(worker),
                 Action::Commit(plan) => {
                     self.on_commit_sent(now);
-                    let (plan, encoding) = self.with_encoding(*plan);
+                    let encoding = self.encoding_of(&plan);
                     self.writes
-                        .commit(&mut self.cluster, &self.cx, plan, encoding);
+                        .commit(&mut self.cluster, &self.cx, *plan, encoding);
                 }
-                Action::Transact(plan, staged) => self.start_transaction(*plan, staged, now),
+                Action::Transact(transaction) => self.start_transaction(*transaction, now),
                 Action::KeepAlive(plan) => {
                     let topic_id = |partition: &_| self.topics.ids().id_of(partition);
                     self.membership.send_keep_alive(
@@ -189,7 +189,8 @@ impl<C: Cluster> Member<C> {
         }
     }
 
-    fn start_transaction(&mut self, plan: Plan, staged: Vec<Vec<Staged<Message>>>, now: Timestamp) {
+    fn start_transaction(&mut self, transaction: Transaction<Message>, now: Timestamp) {
+        let Transaction { plan, staged } = &transaction;
         let stamp = if staged.iter().flatten().any(Staged::has_writes) {
             self.causal_stamp(now)
         } else {
@@ -197,13 +198,12 @@ impl<C: Cluster> Member<C> {
         };
         let Some(stamp) = stamp else {
             self.core.disable_writes();
-            return self.abort_transaction(&plan.commit, staged, now);
+            return self.abort_transaction(transaction, now);
         };
-        match self.writes.add_hook_outputs(&self.cx, &plan, &staged) {
+        match self.writes.add_hook_outputs(&self.cx, plan, staged) {
             Ok(true) => {
                 self.on_commit_sent(now);
-                let (plan, encoding) = self.with_encoding(plan);
-                let transaction = Transaction { plan, staged };
+                let encoding = self.encoding_of(plan);
                 self.writes.commit_transaction(
                     &mut self.cluster,
                     &self.cx,
@@ -212,14 +212,14 @@ impl<C: Cluster> Member<C> {
                     encoding,
                 );
             }
-            Ok(false) => self.abort_transaction(&plan.commit, staged, now),
+            Ok(false) => self.abort_transaction(transaction, now),
             Err(reason) => {
                 match reason {
                     StopReason::KeylessQuery { .. } => self.core.end_commits(),
                     _ => self.core.disable_writes(),
                 }
                 self.stop_with(reason, now);
-                self.abort_transaction(&plan.commit, staged, now);
+                self.abort_transaction(transaction, now);
             }
         }
     }
@@ -231,37 +231,29 @@ impl<C: Cluster> Member<C> {
         }
     }
 
-    /// Splits a plan into its commit, and what the offset metadata needs beside that.
-    fn with_encoding(&mut self, plan: Plan) -> (CommitPlan, MapEncoding) {
+    /// Returns what the plan's offset metadata needs beside the plan.
+    fn encoding_of(&mut self, plan: &CommitPlan) -> MapEncoding {
         let gated = self.causal.as_mut().map(Causal::plan_topic_lists);
-        let descriptors = plan.commit.partitions.iter().map(|part| {
+        let descriptors = plan.partitions.iter().map(|part| {
             let gated = gated.as_ref().and_then(|gated| gated(part.slot));
             let fold = self.stages.fold(part.slot);
             (part.slot, StateDescriptor { gated, fold })
         });
         let descriptors = descriptors.filter(|(_, it)| *it != StateDescriptor::default());
-        let slots = plan.commit.partitions.iter().map(|part| part.slot);
-        let encoding = MapEncoding {
-            with_key_offsets: plan.with_key_offsets,
-            beside_shards: plan.beside_gate,
-            ledgers: plan.ledgers,
+        let slots = plan.partitions.iter().map(|part| part.slot);
+        MapEncoding {
             descriptors: descriptors.collect(),
             pruned_ranges: self.cx.shared.pruned_ranges().sections(slots),
-            timestamps: self.records.timestamps_at(&plan.commit),
-            ..plan.format.into()
-        };
-        (plan.commit, encoding)
+            timestamps: self.records.timestamps_at(plan),
+            trim: Trim::Nothing,
+        }
     }
 
     /// Reports a transaction to the core as aborted, without writing any of it.
-    fn abort_transaction(
-        &mut self,
-        plan: &CommitPlan,
-        staged: Vec<Vec<Staged<Message>>>,
-        now: Timestamp,
-    ) {
+    fn abort_transaction(&mut self, transaction: Transaction<Message>, now: Timestamp) {
+        let Transaction { plan, staged } = transaction;
         self.core
-            .transaction_ended(&mut TransactionEnd::aborted(plan, staged), now);
+            .transaction_ended(&mut TransactionEnd::aborted(&plan, staged), now);
         self.request_deferred_restores();
     }
 

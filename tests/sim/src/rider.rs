@@ -71,8 +71,6 @@ pub(crate) fn offer(plan: &PartitionPlan, map: &CommitMap, value: u64) -> Offer 
         PlannedRider::Nothing => return Offer::Nothing,
         PlannedRider::Marker(_) => return Offer::Marker,
         PlannedRider::Ask => value.to_be_bytes().to_vec(),
-        // This simulator's gate has no rider.
-        PlannedRider::Gate(rider) => rider.clone(),
         // If the hole map is omitted, records run again after a restore, and a stored state would count them twice.
         PlannedRider::State(_) if map.is_stripped() => return Offer::Marker,
         PlannedRider::State(state) => match state.encode(map.max_rider_bytes()) {
@@ -95,9 +93,9 @@ pub(crate) fn find_double_counted_offset(plan: &PartitionPlan, text: &CommitText
         return None;
     }
     let map = if text.rung.has_map() {
-        plan.map.clone()
+        plan.progress.clipped()
     } else {
-        HoleMap::caught_up(plan.map.base())
+        HoleMap::caught_up(plan.progress.committed())
     };
     let offsets = state.encode(ENCODE_ALL_OFFSETS).unwrap_or_default();
     let mut offsets = offsets.as_chunks().0.iter().filter_map(|bytes| {

@@ -31,8 +31,6 @@ pub(crate) struct PartitionRider {
     /// True if the restored commit had the application's rider or its marker.
     pub(crate) had_rider: bool,
     rewrite: Rewrite,
-    /// The application's rider in the plan in flight, if the plan itself carries the gate's.
-    beside_gate: Option<PlannedRider>,
     state: Option<StateCell>,
     /// The rider state that the transaction in flight will commit.
     staged: Option<StateCell>,
@@ -122,7 +120,6 @@ impl PartitionRider {
         {
             self.rewrite = Rewrite::NotRequired;
         }
-        self.beside_gate = None;
     }
 
     /// Records whether the supplier has failed for a plan, and the plan's response.
@@ -142,23 +139,10 @@ impl PartitionRider {
     }
 
     /// Returns the rider for a commit plan that is made now.
-    pub(crate) fn plan(&mut self, source: RiderSource, of_gate: Option<Vec<u8>>) -> PlannedRider {
+    pub(crate) fn plan(&mut self, source: RiderSource) -> PlannedRider {
         if self.owes_rewrite() {
             self.rewrite = Rewrite::Planned;
         }
-        let Some(of_gate) = of_gate else {
-            return self.of_application(source);
-        };
-        self.beside_gate =
-            (source != RiderSource::None || self.had_rider).then(|| self.of_application(source));
-        PlannedRider::Gate(of_gate)
-    }
-
-    pub(crate) fn beside_gate(&self) -> Option<&PlannedRider> {
-        self.beside_gate.as_ref()
-    }
-
-    fn of_application(&self, source: RiderSource) -> PlannedRider {
         match source {
             RiderSource::None if self.had_rider => PlannedRider::Marker(Missing::NoSupplier),
             RiderSource::None => PlannedRider::Nothing,

@@ -1,10 +1,10 @@
 //! One partition's crash marks, and whether the broker has them. They are written ahead: a record starts only once the
 //! stored [ledger](keyway_rider::ledger) allows for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keyway_offsets::Offset;
-use keyway_rider::ledger::{CrashMarks, Ledger, Suspect};
+use keyway_rider::ledger::{CrashMarks, Suspect};
 
 use crate::base::{CommitAnswer, LaneId, Mutant, mutated};
 
@@ -65,8 +65,8 @@ pub(crate) struct PartitionLedger {
     /// The version of the last change that the waves of all partitions wait for.
     barrier_version: u64,
     stored_version: u64,
-    /// The ledger in the plan in flight, and its version.
-    planned: Option<(u64, Ledger)>,
+    /// The version of the ledger in the plan in flight, and its running records.
+    planned: Option<(u64, BTreeSet<Offset>)>,
 }
 
 impl PartitionLedger {
@@ -286,12 +286,8 @@ impl PartitionLedger {
         self.stored_version < self.barrier_version
     }
 
-    pub(crate) fn begin_plan(&mut self, ledger: Ledger) {
-        self.planned = Some((self.version, ledger));
-    }
-
-    pub(crate) fn planned(&self) -> Option<&Ledger> {
-        self.planned.as_ref().map(|(_, ledger)| ledger)
+    pub(crate) fn begin_plan(&mut self, running: BTreeSet<Offset>) {
+        self.planned = Some((self.version, running));
     }
 
     /// Applies the response to the plan in flight. `is_final` is false if an older commit may still overwrite it.
@@ -301,9 +297,9 @@ impl PartitionLedger {
         let is_stored = matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
         let is_settled = (is_stored && is_final) || response == CommitAnswer::Denied;
         let planned = self.planned.take();
-        if is_settled && let Some((version, ledger)) = planned {
+        if is_settled && let Some((version, stored)) = planned {
             for (offset, running) in &mut self.running {
-                running.is_stored |= ledger.marks.running.contains(offset);
+                running.is_stored |= stored.contains(offset);
             }
             (self.stored_version, self.is_opening) = (version, false);
         }

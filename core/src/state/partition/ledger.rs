@@ -54,13 +54,15 @@ impl<P> Partition<P> {
         }
     }
 
-    /// Takes the ledger's snapshot for a commit of this offset.
-    pub(crate) fn plan_ledger(&mut self, committed: Offset) {
-        self.ledger.begin_plan(Ledger {
+    /// Takes the ledger's snapshot for a commit of this offset. Returns it unless it is empty.
+    pub(crate) fn plan_ledger(&mut self, committed: Offset) -> Option<Ledger> {
+        let ledger = Ledger {
             committed,
             marks: self.ledger.marks.clone(),
             attempts: self.attempts.to_store(),
-        });
+        };
+        self.ledger.begin_plan(ledger.marks.running.clone());
+        (!ledger.is_empty()).then_some(ledger)
     }
 
     /// Returns true if the partition is being revoked, and its next owner would take that for a crash.

@@ -4,8 +4,6 @@
 //!   is a commit allowed now? -> where does the transaction end? -> snapshot each included partition -> action
 //! ```
 
-use std::collections::BTreeMap;
-
 use keyway_offsets::Progress;
 use keyway_rider::most_bytes;
 
@@ -13,7 +11,7 @@ use super::CommitHandler;
 use super::bound::TransactionBound;
 use crate::base::{
     Action, CommitOverflow, CommitPlan, CommitReason, Gate, Mutant, PartitionPlan, PartitionSlot,
-    Plan, PlanId, StageOrder, Staged, Timestamp, mutated,
+    PlanId, StageOrder, Staged, Timestamp, Transaction, mutated,
 };
 use crate::parts::commits::map_budget::HoleMapBudget;
 use crate::parts::commits::overflow::OverflowWatch;
@@ -303,7 +301,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
     fn plan_partition(
         &mut self,
         slot: PartitionSlot,
-        progress: Progress,
+        mut progress: Progress,
         staged: &[Staged<P>],
         rider_only: bool,
         now: Timestamp,
@@ -313,28 +311,26 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             self.actions
                 .push_back(Action::StateLost(slot, offset, fault));
         }
-        let mut map = progress.clipped();
-        partition.planned_progress =
-            Some(progress).filter(|progress| !progress.key_offsets().is_empty());
         // The version is read together with the snapshot, so that offset, hole map and version are consistent.
-        if let (true, Some(hole)) = (mutated(Mutant::BaseFromLater), map.holes().first()) {
-            map = map.clip_below(hole.last.next());
+        if mutated(Mutant::BaseFromLater)
+            && let Some(hole) = progress.map().holes().first()
+        {
+            progress = progress.clip_below(hole.last.next());
         }
-        let version = partition.version();
-        partition.committed.begin_plan(version, map.base(), now);
-        if self.has_ledgers {
-            partition.plan_ledger(map.base());
-        }
-        let rider = partition
-            .rider
-            .plan(self.rider_source, self.gate.rider(slot));
+        let (version, committed) = (partition.version(), progress.committed());
+        partition.committed.begin_plan(version, committed, now);
         PartitionPlan {
-            rider,
-            rider_only,
             slot,
             epoch: partition.epoch,
+            progress,
             leader_epoch: partition.leader_epochs.newest(),
-            map,
+            rider: partition.rider.plan(self.rider_source),
+            shard: self.gate.rider(slot),
+            ledger: self
+                .has_ledgers
+                .then(|| partition.plan_ledger(committed))
+                .flatten(),
+            rider_only,
         }
     }
 
@@ -353,24 +349,17 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         let id = self.commits.begin(slots);
         self.commits.mark_commits_pending(now);
         self.counters.plans += 1;
-        let limits = *self.commits.limits();
-        // The maps are filled when the action is taken.
-        let plan = Box::new(Plan {
-            commit: CommitPlan {
-                id,
-                reason,
-                limits,
-                partitions,
-            },
+        let plan = CommitPlan {
+            id,
+            reason,
+            limits: *self.commits.limits(),
             format: self.commits.format(),
-            with_key_offsets: BTreeMap::new(),
-            beside_gate: BTreeMap::new(),
-            ledgers: BTreeMap::new(),
-        });
+            partitions,
+        };
         self.actions.push_back(if self.config.transactional {
-            Action::Transact(plan, staged)
+            Action::Transact(Box::new(Transaction { plan, staged }))
         } else {
-            Action::Commit(plan)
+            Action::Commit(Box::new(plan))
         });
         Some(id)
     }

@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 
 use keyway_causal::sections_of;
 use keyway_core::{CommitPlan, CommitReason, Missing, PartitionPlan, PartitionSlot, PlannedRider};
-use keyway_offsets::{Limits, Progress};
+use keyway_offsets::Limits;
 use keyway_rider::descriptor::{GatedTopics, StateDescriptor};
-use keyway_rider::ledger::Ledger;
 use keyway_rider::{
     CommitMap, CommitText, MapFormat, Offer, Rider, RiderBytes, Rung, Sections, StateSnapshot,
 };
@@ -32,15 +31,8 @@ use crate::cluster::owned::{AssignmentId, OwnedPartitions};
 use crate::kafka::TopicPartition;
 
 /// What encoding a plan's metadata needs beside the plan.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct MapEncoding {
-    pub(crate) format: MapFormat,
-    /// For the partitions with deferred keys, what is stored in place of the plan's map.
-    pub(crate) with_key_offsets: BTreeMap<PartitionSlot, Progress>,
-    /// The application's riders, for the partitions whose planned rider is a causal shard.
-    pub(crate) beside_shards: BTreeMap<PartitionSlot, PlannedRider>,
-    /// The failure ledgers that are not empty.
-    pub(crate) ledgers: BTreeMap<PartitionSlot, Ledger>,
     /// The state descriptors that are not empty.
     pub(crate) descriptors: BTreeMap<PartitionSlot, StateDescriptor>,
     /// The encoded pruned ranges of receipts, which only the compact format stores.
@@ -51,8 +43,9 @@ pub(crate) struct MapEncoding {
 }
 
 /// What a request that is too large leaves out. Each includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Trim {
+    #[default]
     Nothing,
     /// The descriptors have the short form.
     TopicLists,
@@ -60,21 +53,6 @@ pub(crate) enum Trim {
     GatedTopics,
     /// Never with a rider state.
     MapsAndRiders,
-}
-
-impl From<MapFormat> for MapEncoding {
-    fn from(format: MapFormat) -> Self {
-        Self {
-            format,
-            with_key_offsets: BTreeMap::new(),
-            beside_shards: BTreeMap::new(),
-            ledgers: BTreeMap::new(),
-            descriptors: BTreeMap::new(),
-            pruned_ranges: BTreeMap::new(),
-            timestamps: BTreeMap::new(),
-            trim: Trim::Nothing,
-        }
-    }
 }
 
 /// One partition's encoded offset metadata, ready to commit.
@@ -134,7 +112,6 @@ struct RiderRequest<'r> {
     part: &'r PartitionPlan,
     name: &'r TopicPartition,
     timestamp: Option<i64>,
-    format: MapFormat,
     capacity: &'r RiderCapacity<'r>,
     /// When the commit's first rider was requested.
     began: Instant,
@@ -169,7 +146,7 @@ impl RiderRequest<'_> {
     fn context(&self, rider: Rider) -> RiderContext {
         RiderContext {
             partition: self.name.clone(),
-            offset: self.part.map.base().get(),
+            offset: self.part.progress.committed().get(),
             max_bytes: self.capacity.max_bytes(),
             guaranteed_bytes: self.capacity.guaranteed_bytes(),
             reason: self.reason(),
@@ -202,10 +179,8 @@ impl MetadataEncoder {
         encoding: &MapEncoding,
         owned: &OwnedPartitions,
     ) -> Option<Vec<EncodedMetadata>> {
-        let limits = &plan.limits;
-        let encode = |part: &PartitionPlan| match encoding.with_key_offsets.get(&part.slot) {
-            Some(progress) => CommitMap::of_progress(encoding.format, progress, limits),
-            None => CommitMap::in_format(encoding.format, &part.map, limits),
+        let encode = |part: &PartitionPlan| {
+            CommitMap::of_progress(plan.format, &part.progress, &plan.limits)
         };
         let maps: Vec<CommitMap> = if plan.partitions.len() >= PARALLEL_THRESHOLD {
             plan.partitions.par_iter().map(encode).collect()
@@ -235,17 +210,9 @@ impl MetadataEncoder {
         owned: &OwnedPartitions,
     ) -> Result<EncodedMetadata, NoState> {
         let has_source = !matches!(self.settings.riders, Riders::None);
-        let stored = still_valid_rider(
-            part,
-            encoding.with_key_offsets.get(&part.slot),
-            has_source,
-            owned,
-        );
+        let stored = still_valid_rider(part, has_source, owned);
         let kept = stored.as_ref().map(sections_of).unwrap_or_default();
-        let (shard, planned) = match &part.rider {
-            PlannedRider::Gate(shard) => (Some(&shard[..]), encoding.beside_shards.get(&part.slot)),
-            planned => (kept.shard.as_deref(), Some(planned)),
-        };
+        let shard = part.shard.as_deref().or(kept.shard.as_deref());
         let mut descriptor = encoding
             .descriptors
             .get(&part.slot)
@@ -260,40 +227,38 @@ impl MetadataEncoder {
             Trim::GatedTopics | Trim::MapsAndRiders => None,
         };
         let drops_riders = encoding.trim == Trim::MapsAndRiders;
-        let ledger = encoding.ledgers.get(&part.slot);
+        let loses_rider = drops_riders && part.rider != PlannedRider::Nothing;
+        let ledger = part.ledger.as_ref();
         let mut capacity = RiderCapacity::new(map, shard, ledger, &descriptor, &plan.limits);
-        let result = match planned {
-            None => Ok(Rider::None),
-            Some(_) if drops_riders => Err(NO_ROOM),
-            Some(planned) => {
-                let timestamp = encoding.timestamps.get(&part.slot).copied();
-                let request = RiderRequest {
-                    plan,
-                    part,
-                    name,
-                    timestamp,
-                    format: encoding.format,
-                    capacity: &capacity,
-                    began,
-                };
-                self.application_rider(planned, &request, owned)
-                    .ok_or(NoState::Unavailable)?
-            }
+        let result = if loses_rider {
+            Err(NO_ROOM)
+        } else {
+            let timestamp = encoding.timestamps.get(&part.slot).copied();
+            let request = RiderRequest {
+                plan,
+                part,
+                name,
+                timestamp,
+                capacity: &capacity,
+                began,
+            };
+            self.application_rider(&request, owned)
+                .ok_or(NoState::Unavailable)?
         };
-        if let (Some(PlannedRider::State(_)), Ok(state)) = (planned, &result) {
+        if let (PlannedRider::State(_), Ok(state)) = (&part.rider, &result) {
             fit_state(state, &mut capacity, (part, name), &plan.limits, owned)?;
         }
         let has_map = !capacity.map().is_stripped() && !drops_riders;
         let mut encoded = combine(capacity, result, stored.as_ref(), has_map);
         if let (Some(section), MapFormat::Compact, Trim::Nothing) = (
             encoding.pruned_ranges.get(&part.slot),
-            encoding.format,
+            plan.format,
             encoding.trim,
         ) {
             encoded.add_pruned_ranges(section, stored.as_ref(), &plan.limits);
         }
         encoded.is_unchanged &= part.rider_only;
-        encoded.is_trimmed = drops_riders && planned.is_some();
+        encoded.is_trimmed = loses_rider;
         if !self.has_logged_omission && StateDescriptor::of(&encoded.rider) != descriptor {
             self.has_logged_omission = true;
             tracing::info!(partition = %name, "a commit has no space for its whole state descriptor, so lost state may go unnoticed. Further cases are not logged");
@@ -304,13 +269,12 @@ impl MetadataEncoder {
     /// Returns the application's rider for one partition, or `None` if its rider state is missing.
     fn application_rider(
         &mut self,
-        planned: &PlannedRider,
         request: &RiderRequest<'_>,
         owned: &OwnedPartitions,
     ) -> Option<RiderResult> {
         let part = request.part;
-        Some(match (planned, &self.settings.riders) {
-            (PlannedRider::Nothing | PlannedRider::Gate(_), _) => Ok(Rider::None),
+        Some(match (&part.rider, &self.settings.riders) {
+            (PlannedRider::Nothing, _) => Ok(Rider::None),
             (PlannedRider::Marker(Missing::NoSupplier), _) if has_stored_rider(part, owned) => {
                 Err("no_supplier")
             }
@@ -354,7 +318,7 @@ impl MetadataEncoder {
         request: &RiderRequest<'_>,
         owned: &OwnedPartitions,
     ) -> Option<Rider> {
-        let max_bytes = request.capacity.max_state_bytes(request.format);
+        let max_bytes = request.capacity.max_state_bytes(request.plan.format);
         let is_needed = || owned.owns_all(request.plan.partitions.iter());
         let (label, reason) =
             match self

@@ -1,7 +1,7 @@
 //! Fits a rider state into its commit. No offset is committed without its state, and no state without its hole map, since
 //! the repeated records would count twice.
 
-use keyway_core::{PartitionPlan, PlannedRider};
+use keyway_core::PartitionPlan;
 use keyway_offsets::Limits;
 use keyway_rider::{Rider, most_bytes};
 
@@ -30,10 +30,7 @@ pub(super) fn fit_state(
     owned: &OwnedPartitions,
 ) -> Result<(), NoState> {
     let needed = capacity.min_rider_bytes(state);
-    let gate_bytes = match &part.rider {
-        PlannedRider::Gate(shard) => shard.len(),
-        _ => 0,
-    };
+    let gate_bytes = part.shard.as_ref().map_or(0, Vec::len);
     owned.record_state_bytes((part.slot, part.epoch), needed - gate_bytes);
     let map = capacity.map();
     if !map.is_stripped() && needed <= map.max_rider_bytes() {

@@ -1,8 +1,8 @@
 //! What a commit keeps of the stored rider: a section that this member can't supply stays for as long as its progress does.
 
 use keyway_causal::sections_of;
-use keyway_core::{PartitionPlan, PlannedRider};
-use keyway_offsets::{DEFAULT_MAX_WINDOW, Progress};
+use keyway_core::PartitionPlan;
+use keyway_offsets::DEFAULT_MAX_WINDOW;
 use keyway_rider::{Rider, read_progress};
 
 use crate::cluster::owned::OwnedPartitions;
@@ -11,7 +11,6 @@ use crate::cluster::owned::OwnedPartitions;
 /// or a rider state.
 pub(super) fn still_valid_rider(
     part: &PartitionPlan,
-    with_key_offsets: Option<&Progress>,
     has_source: bool,
     owned: &OwnedPartitions,
 ) -> Option<Rider> {
@@ -20,8 +19,8 @@ pub(super) fn still_valid_rider(
         return Some(rider);
     }
     // The same progress is also committed again after a request without a response. Decoding is skipped where nothing could be lost.
-    let (sections, base) = (sections_of(&rider), part.map.base());
-    let lacks_shard = sections.shard.is_some() && !matches!(part.rider, PlannedRider::Gate(_));
+    let (sections, base) = (sections_of(&rider), part.progress.committed());
+    let lacks_shard = sections.shard.is_some() && part.shard.is_none();
     let lacks_application = sections.application.bytes().is_some() && !has_source;
     if !(lacks_shard || lacks_application) {
         return None;
@@ -30,11 +29,7 @@ pub(super) fn still_valid_rider(
         .stored(part.slot, part.epoch)
         .filter(|it| it.offset == base.get())?;
     let stored = read_progress(None, base, stored.metadata.as_bytes(), DEFAULT_MAX_WINDOW).ok()?;
-    let is_same = match with_key_offsets {
-        Some(planned) => *planned == stored,
-        None => stored.key_offsets().is_empty() && *stored.map() == part.map,
-    };
-    is_same.then_some(rider)
+    (stored == part.progress).then_some(rider)
 }
 
 /// Returns true if the partition's commit has the application's bytes.

@@ -62,9 +62,9 @@ impl RecordTimestamps {
                 .get_mut(&part.slot)
                 .filter(|(epoch, _)| *epoch == part.epoch)?;
             if self.is_transactional && runs.is_prune_due() {
-                runs.prune(part.map.base(), &part.map);
+                runs.prune(part.progress.committed(), &part.progress.clipped());
             }
-            Some((part.slot, runs.timestamp_at(part.map.base())?))
+            Some((part.slot, runs.timestamp_at(part.progress.committed())?))
         });
         known.collect()
     }

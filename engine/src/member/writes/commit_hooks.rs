@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use std::slice;
 use std::sync::Arc;
 
-use keyway_core::internal::Plan;
 use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionPlan, PartitionSlot, Staged,
 };
-use keyway_offsets::{HoleMap, Progress};
+use keyway_offsets::HoleMap;
 
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::{CommitOutputsFn, Completeness, Completing, Stored};
@@ -21,9 +20,6 @@ use crate::api::record::Message;
 use crate::base::panics::{PANICKED, caught};
 use crate::kafka::OutputEnds;
 use crate::member::context::Context;
-
-/// See [`Plan::with_key_offsets`].
-type KeyOffsets = BTreeMap<PartitionSlot, Progress>;
 
 /// The `commit_outputs` hook, and the hooks' state for the commit in flight.
 pub(super) struct CommitHooks {
@@ -47,19 +43,18 @@ impl CommitHooks {
     pub(super) fn add_outputs(
         &mut self,
         cx: &Context,
-        plan: &Plan,
+        plan: &CommitPlan,
         staged: &[Vec<Staged<Message>>],
     ) -> Result<bool, StopReason> {
         let Some(hook) = &self.commit_outputs else {
             return Ok(true);
         };
         let has_ended = |part: &PartitionPlan| cx.slots.epoch(part.slot) != Some(part.epoch);
-        if plan.commit.partitions.iter().any(has_ended) {
+        if plan.partitions.iter().any(has_ended) {
             return Ok(false);
         }
-        let parts = plan.commit.partitions.iter().zip(staged);
-        let results = parts
-            .map(|(part, staged)| call_hook(cx, &**hook, part, &plan.with_key_offsets, staged));
+        let parts = plan.partitions.iter().zip(staged);
+        let results = parts.map(|(part, staged)| call_hook(cx, &**hook, part, staged));
         let by_partition: Vec<_> = results.collect::<Result<_, _>>()?;
         for (part, outputs) in by_partition.into_iter().enumerate() {
             let mut by_record = BTreeMap::<_, Vec<_>>::new();
@@ -98,11 +93,11 @@ impl CommitHooks {
     }
 
     /// Keeps the hole maps of a commit that is about to be sent, for [`CommitHooks::notify_stored`].
-    pub(super) fn keep_maps(&mut self, cx: &Context, plan: &CommitPlan, key_offsets: &KeyOffsets) {
+    pub(super) fn keep_maps(&mut self, cx: &Context, plan: &CommitPlan) {
         if cx.observer().is_some() {
             let parts = plan.partitions.iter();
             self.hole_maps = parts
-                .map(|part| (part.slot, planned_records(part, key_offsets)))
+                .map(|part| (part.slot, planned_records(part)))
                 .collect();
         }
     }
@@ -143,8 +138,9 @@ impl CommitHooks {
     }
 }
 
-fn planned_records(part: &PartitionPlan, key_offsets: &KeyOffsets) -> Completeness {
-    Completeness::new(part.map.clone(), key_offsets.get(&part.slot).cloned())
+fn planned_records(part: &PartitionPlan) -> Completeness {
+    let with_keys = Some(&part.progress).filter(|it| !it.key_offsets().is_empty());
+    Completeness::new(part.progress.clipped(), with_keys.cloned())
 }
 
 /// Calls the hook for one partition. Returns its outputs, each with the index of its record.
@@ -152,11 +148,10 @@ fn call_hook(
     cx: &Context,
     hook: &CommitOutputsFn,
     part: &PartitionPlan,
-    key_offsets: &KeyOffsets,
     staged: &[Staged<Message>],
 ) -> Result<Vec<(usize, Output)>, StopReason> {
     let partition = cx.slots.partition(part.slot);
-    let records = planned_records(part, key_offsets);
+    let records = planned_records(part);
     let completing = Completing::new(partition, &records, staged);
     if completing.done().next().is_none() {
         return Ok(Vec::new());

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use crossbeam_channel::Sender;
-use keyway_core::internal::Plan;
 use keyway_core::{
     Carried, CommitFinished, CommitMark, CommitPlan, PartitionSlot, Staged, Timestamp, Transaction,
 };
@@ -37,8 +36,7 @@ impl Writes {
         encoding: MapEncoding,
     ) {
         self.begin_commit_span(cx, &plan);
-        self.commit_hooks
-            .keep_maps(cx, &plan, &encoding.with_key_offsets);
+        self.commit_hooks.keep_maps(cx, &plan);
         cluster.commit(CommitJob {
             names: plan_partitions(cx, &plan),
             encoding,
@@ -54,7 +52,7 @@ impl Writes {
     pub(crate) fn add_hook_outputs(
         &mut self,
         cx: &Context,
-        plan: &Plan,
+        plan: &CommitPlan,
         staged: &[Vec<Staged<Message>>],
     ) -> Result<bool, StopReason> {
         self.commit_hooks.add_outputs(cx, plan, staged)
@@ -68,8 +66,7 @@ impl Writes {
         stamp: Stamp,
         encoding: MapEncoding,
     ) {
-        self.commit_hooks
-            .keep_maps(cx, &transaction.plan, &encoding.with_key_offsets);
+        self.commit_hooks.keep_maps(cx, &transaction.plan);
         let parts = transaction.plan.partitions.iter();
         let dead_letter_topics = parts.map(|part| cx.slots.dead_letters(part.slot));
         let job = TransactionJob {

@@ -106,7 +106,7 @@ impl MemoryCluster {
                     .record_stored(plan, part, built, &offset);
                 let text = offset.metadata.to_owned();
                 self.log
-                    .commit(name, part.map.base(), offset.leader_epoch, text);
+                    .commit(name, part.progress.committed(), offset.leader_epoch, text);
                 CommitAnswer::Stored
             };
             partitions.push(PartitionAnswer::new(part, &built.text, answer));

@@ -22,11 +22,11 @@ pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
                     running: None,
                 });
             }
-            Action::Commit(plan) => accept_plan(world, m, plan.commit)?,
-            Action::Transact(plan, staged) => {
-                let transaction = super::transactions::begin(world, m, staged)?;
+            Action::Commit(plan) => accept_plan(world, m, *plan)?,
+            Action::Transact(planned) => {
+                let transaction = super::transactions::begin(world, m, planned.staged)?;
                 world.members[m].transaction = Some(transaction);
-                accept_plan(world, m, plan.commit)?;
+                accept_plan(world, m, planned.plan)?;
             }
             Action::Send(sending) => super::outputs::send(world, m, sending)?,
             Action::Pause(slot) => world.members[m].slots[slot.index()].paused = true,

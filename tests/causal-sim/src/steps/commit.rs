@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use keyway_core::internal::{Speed, TransactionEnd};
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnswer, PlannedRider};
+use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnswer};
 use keyway_offsets::Offset;
 use keyway_rider::{CommitMap, Offer, RiderBytes};
 
@@ -57,7 +57,7 @@ pub(super) fn send(world: &mut World, m: usize) -> Check {
         if world.members[m].current(part.slot, part.epoch).is_none() {
             continue;
         }
-        let PlannedRider::Gate(shard) = &part.rider else {
+        let Some(shard) = &part.shard else {
             return World::violation(
                 "shard",
                 format!("member {m} commits {} without its causal state", part.slot),
@@ -68,7 +68,7 @@ pub(super) fn send(world: &mut World, m: usize) -> Check {
         } else {
             shard.len()
         };
-        let map = CommitMap::new(&part.map, &plan.limits).giving_way_to(rider_bytes);
+        let map = CommitMap::new(part.progress.map(), &plan.limits).giving_way_to(rider_bytes);
         let rider =
             RiderBytes::new(shard.clone()).expect("the encoded causal state is a valid rider");
         let text = map.with(&Offer::Rider(rider));
@@ -78,8 +78,8 @@ pub(super) fn send(world: &mut World, m: usize) -> Check {
         entries.push(Entry {
             slot: part.slot.index(),
             epoch: part.epoch,
-            offset: part.map.base(),
-            planned: part.map.clone(),
+            offset: part.progress.committed(),
+            planned: part.progress.clipped(),
             text,
             complete,
             is_lost: snapshot.is_lost,

@@ -16,9 +16,8 @@ use keyway_core::internal::{
 };
 use keyway_core::{
     Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason,
-    Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan, PartitionSlot, PlanId,
-    PlannedRider, Restored, RetryPolicy, RiderSource, RouteId, Sending, Shape, Staged, StopCause,
-    Task, Timestamp, Verdict,
+    Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan, PartitionSlot, PlanId, Restored,
+    RetryPolicy, RiderSource, RouteId, Sending, Shape, Staged, StopCause, Task, Timestamp, Verdict,
 };
 use keyway_offsets::{HoleMap, Limits, Offset};
 use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes};
@@ -120,10 +119,10 @@ impl Committed {
 }
 
 fn encode(part: &PartitionPlan) -> CommitText {
-    let PlannedRider::Gate(shard) = &part.rider else {
+    let Some(shard) = &part.shard else {
         panic!("{} is committed without its causal state", part.slot);
     };
-    let map = CommitMap::new(&part.map, &Limits::default()).giving_way_to(shard.len());
+    let map = CommitMap::new(part.progress.map(), &Limits::default()).giving_way_to(shard.len());
     let rider = RiderBytes::new(shard.clone()).expect("the encoded causal state is a valid rider");
     map.with(&Offer::Rider(rider))
 }
@@ -357,11 +356,11 @@ impl Bench {
                 Action::Send(sending) => self.sends.push(sending),
                 Action::Commit(plan) => {
                     assert!(self.plan.is_none(), "two commit plans in flight");
-                    self.plan = Some(plan.commit);
+                    self.plan = Some(*plan);
                 }
-                Action::Transact(plan, staged) => {
+                Action::Transact(it) => {
                     assert!(self.plan.is_none(), "two commit plans in flight");
-                    (self.plan, self.staged) = (Some(plan.commit), Some(staged));
+                    (self.plan, self.staged) = (Some(it.plan), Some(it.staged));
                 }
                 Action::Stop(cause) => self.core_stop = Some(cause),
                 // No test checks these actions.
@@ -528,7 +527,7 @@ impl Bench {
     pub(crate) fn pending_commits(&self) -> Committed {
         let plan = self.plan.as_ref().expect("a commit is pending");
         let texts = plan.partitions.iter();
-        let texts = texts.map(|part| (part.slot.0, (part.map.base(), encode(part).text)));
+        let texts = texts.map(|part| (part.slot.0, (part.progress.committed(), encode(part).text)));
         Committed(texts.collect())
     }
 
@@ -546,7 +545,7 @@ impl Bench {
             if answer == CommitAnswer::Stored {
                 committed
                     .0
-                    .insert(part.slot.0, (part.map.base(), text.text.clone()));
+                    .insert(part.slot.0, (part.progress.committed(), text.text.clone()));
             }
             partitions.push(PartitionAnswer::new(part, &text, answer));
         }

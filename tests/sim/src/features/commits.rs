@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Plan, Speed, TransactionEnd};
+use keyway_core::internal::{Speed, TransactionEnd};
 use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PartitionPlan,
     PartitionSlot, Staged,
@@ -36,8 +36,8 @@ struct Part {
 }
 
 impl World {
-    pub(super) fn plan(&mut self, plan: Plan, staged: Vec<Vec<Staged<Record>>>) -> Check {
-        let parts = plan.commit.partitions.iter().enumerate();
+    pub(super) fn plan(&mut self, plan: CommitPlan, staged: Vec<Vec<Staged<Record>>>) -> Check {
+        let parts = plan.partitions.iter().enumerate();
         let parts = parts.map(|(index, part)| {
             self.encode(&plan, part, staged.get(index).map_or(&[], Vec::as_slice))
         });
@@ -52,7 +52,7 @@ impl World {
                 .hit_many(Event::CoveredInPart, u64::from(is_partial));
         }
         self.member.request = Some(Request {
-            plan: plan.commit,
+            plan,
             parts,
             staged,
             answer: None,
@@ -62,20 +62,19 @@ impl World {
 
     fn encode(
         &mut self,
-        plan: &Plan,
+        plan: &CommitPlan,
         part: &PartitionPlan,
         staged: &[Staged<Record>],
     ) -> Result<Part, Violation> {
-        let planned = plan.with_key_offsets.get(&part.slot).cloned();
-        let planned = planned.unwrap_or_else(|| part.map.clone().into());
-        let text = CommitMap::of_progress(MapFormat::Compact, &planned, &plan.commit.limits)
-            .with(&Offer::Nothing);
+        let planned = &part.progress;
+        let text =
+            CommitMap::of_progress(MapFormat::Compact, planned, &plan.limits).with(&Offer::Nothing);
         ensure(!text.stripped, "fits", || format!("{planned:?} is omitted"))?;
         let decoded = read_progress(
             None,
-            part.map.base(),
+            part.progress.committed(),
             text.text.as_bytes(),
-            plan.commit.limits.max_window,
+            plan.limits.max_window,
         );
         let progress = decoded.map_err(|error| Violation {
             invariant: "text",
@@ -84,7 +83,7 @@ impl World {
         let commit = Commit {
             progress,
             leader_epoch: part.leader_epoch,
-            ledger: plan.ledgers.get(&part.slot).cloned(),
+            ledger: part.ledger.clone(),
         };
         self.trace(|_| format!("       {commit:?}"));
         self.check_planned(part.slot, commit.ledger.as_ref())?;

@@ -33,7 +33,7 @@ impl World {
                 }
                 Action::TakeBack(_, worker) => take_backs.push(worker),
                 Action::Commit(plan) => self.plan(*plan, Vec::new())?,
-                Action::Transact(plan, staged) => self.plan(*plan, staged)?,
+                Action::Transact(it) => self.plan(it.plan, it.staged)?,
                 Action::Crash(event) => self.check_crash_event(event)?,
                 Action::Pause(slot) => self.member.assignment(slot).is_paused = true,
                 Action::Resume(slot) => self.member.assignment(slot).is_paused = false,

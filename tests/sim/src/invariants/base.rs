@@ -11,13 +11,13 @@ use crate::assignment::Assignment;
 pub(crate) fn check_base_never_decreases(assignment: &Assignment, plan: &PartitionPlan) -> Check {
     let before = assignment.planned_base;
     ensure(
-        before.is_none_or(|before| before <= plan.map.base()),
+        before.is_none_or(|before| before <= plan.progress.committed()),
         "base",
         || {
             format!(
                 "{} is about to commit offset {}, below the earlier {before:?}",
                 plan.slot,
-                plan.map.base()
+                plan.progress.committed()
             )
         },
     )

@@ -17,10 +17,11 @@ pub(crate) fn is_consistent(
     covered: &BTreeSet<i64>,
 ) -> Check {
     let expected = assignment.map_covering(covered);
-    ensure(plan.map == expected, "snapshot", || {
+    ensure(*plan.progress.map() == expected, "snapshot", || {
         format!(
             "{} is about to commit {:?}, expected {expected:?}",
-            plan.slot, plan.map
+            plan.slot,
+            plan.progress.map()
         )
     })?;
     if let PlannedRider::State(state) = &plan.rider {
@@ -31,7 +32,8 @@ pub(crate) fn is_consistent(
             || {
                 format!(
                     "{}: the rider of {:?} is not {rider_state:?}",
-                    plan.slot, plan.map
+                    plan.slot,
+                    plan.progress.map()
                 )
             },
         )?;
@@ -45,7 +47,11 @@ fn implies_no_truncation(log: &Log, plan: &PartitionPlan) -> Check {
     let Some(claimed) = plan.leader_epoch else {
         return Ok(());
     };
-    let highest = plan.map.highest_complete().max(plan.map.base().get() - 1);
+    let highest = plan
+        .progress
+        .map()
+        .highest_complete()
+        .max(plan.progress.committed().get() - 1);
     let is_record = |offset: &i64| log.holds_record(*offset);
     let newest = (log.start..=highest).rev().find(is_record);
     let newest = newest.and_then(|offset| log.get(offset));

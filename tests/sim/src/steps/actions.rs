@@ -35,8 +35,8 @@ pub(super) fn execute_actions(world: &mut World, index: usize) -> Check {
             }
             Action::TakeBack(route, worker) => taken_back.push((route, worker)),
             Action::Retire(route, worker) => retire(world, index, route, worker)?,
-            Action::Commit(plan) => accept_plan(world, index, plan.commit, Vec::new())?,
-            Action::Transact(plan, staged) => accept_plan(world, index, plan.commit, staged)?,
+            Action::Commit(plan) => accept_plan(world, index, *plan, Vec::new())?,
+            Action::Transact(it) => accept_plan(world, index, it.plan, it.staged)?,
             Action::KeepAlive(keep_alive) => {
                 super::membership::send_keep_alive(world, index, keep_alive)?;
             }
@@ -139,7 +139,7 @@ fn accept_plan(
         let covered = staged.iter().map(|staged| staged.at.offset.get()).collect();
         let slot = partition.slot;
         let log = &world.broker.logs[world.members[index].partition_of(slot)];
-        if partition.map.span() >= world.scenario.core.limits.max_window {
+        if partition.progress.map().span() >= world.scenario.core.limits.max_window {
             world.coverage.hit(Event::WindowFull);
         }
         if let Some(assignment) = world.members[index].assignment(slot) {
@@ -152,7 +152,7 @@ fn accept_plan(
             if !transactional {
                 base::check_base_never_decreases(assignment, partition)?;
             }
-            assignment.planned_base = Some(partition.map.base());
+            assignment.planned_base = Some(partition.progress.committed());
         }
     }
     world.members[index].request = Some(Request::Planned(plan, carried));

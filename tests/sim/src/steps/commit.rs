@@ -46,7 +46,7 @@ pub(super) fn send(world: &mut World, index: usize) -> Check {
     let Some(Request::Planned(plan, carried)) = member.request.take() else {
         return Ok(());
     };
-    let format = member.core.map_format();
+    let format = plan.format;
     let mut entries = Vec::new();
     for partition in &plan.partitions {
         if member.current(partition.slot, partition.epoch).is_none() {
@@ -55,7 +55,7 @@ pub(super) fn send(world: &mut World, index: usize) -> Check {
             }
             continue;
         }
-        let map = CommitMap::in_format(format, &partition.map, &plan.limits);
+        let map = CommitMap::in_format(format, partition.progress.map(), &plan.limits);
         let offer = rider::offer(partition, &map, world.steps as u64);
         let text = map.with(&offer);
         if partition.rider_only && world.rng.chance(500) {
@@ -88,7 +88,7 @@ pub(super) fn send(world: &mut World, index: usize) -> Check {
         entries.push(Entry {
             partition: member.partition_of(partition.slot),
             epoch: partition.epoch,
-            offset: partition.map.base(),
+            offset: partition.progress.committed(),
             stripped,
             inner_chars: text.inner_chars,
             text: text.text,

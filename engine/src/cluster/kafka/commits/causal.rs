@@ -147,21 +147,21 @@ impl Committer {
         };
         if trim == Trim::MapsAndRiders {
             for part in &mut plan.partitions {
-                part.map = HoleMap::caught_up(part.map.base());
+                part.progress = HoleMap::caught_up(part.progress.committed()).into();
+                part.ledger = None;
             }
             // The compact format only helps to bind a hole map to its offset. Without hole maps, Java's Base64 format takes
             // fewer bytes.
+            plan.format = MapFormat::Java;
             encoding = MapEncoding {
-                beside_shards: encoding.beside_shards,
                 trim,
-                ..MapFormat::Java.into()
+                ..MapEncoding::default()
             };
         }
         let trimmed = self.commit_builder.build_metadata(&plan, &names, &encoding);
         for (&at, mut trimmed) in indexes.iter().zip(trimmed.into_iter().flatten()) {
-            let part = &job.plan.partitions[at];
-            let has_map =
-                !part.map.is_caught_up() || job.encoding.with_key_offsets.contains_key(&part.slot);
+            let progress = &job.plan.partitions[at].progress;
+            let has_map = !progress.map().is_caught_up() || !progress.key_offsets().is_empty();
             if trim == Trim::MapsAndRiders && has_map {
                 trimmed.text.stripped = true;
                 trimmed.is_trimmed = true;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PlannedRider};
+use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer};
 
 use super::{CommitWork, ReadBack, classify, classify_code, classify_not_sent, count_rejection};
 use crate::base::clock::Clock;
@@ -242,8 +242,7 @@ pub(super) fn count_errors(response: &kafka::CommitResponse) {
 
 /// Returns true for a causal delivery plan, which must be committed atomically.
 fn is_causal(plan: &CommitPlan) -> bool {
-    let mut riders = plan.partitions.iter().map(|part| &part.rider);
-    riders.any(|rider| matches!(rider, PlannedRider::Gate(_)))
+    plan.partitions.iter().any(|part| part.shard.is_some())
 }
 
 /// Returns the result for each of a request's `partitions`, and the result for all remaining ones if they must not be

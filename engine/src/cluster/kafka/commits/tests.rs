@@ -19,7 +19,7 @@ use crate::base::replies::Replies;
 use crate::cluster::commit_builder::CommitBuilder;
 use crate::cluster::jobs::commits::CommitJob;
 use crate::cluster::kafka::spawn;
-use crate::cluster::metadata::encoder::MetadataEncoder;
+use crate::cluster::metadata::encoder::{MapEncoding, MetadataEncoder};
 use crate::cluster::metadata::runner::RiderRunner;
 use crate::cluster::owned::OwnedPartitions;
 use crate::kafka::tests::{Consumer, WAIT_TIMEOUT, broker};
@@ -86,7 +86,7 @@ impl Fixture {
     }
 
     /// Commits a hole map spanning this many offsets for each partition, and waits for the results.
-    fn commit(&self, span: i64, rider: &PlannedRider) -> Vec<PartitionAnswer> {
+    fn commit(&self, span: i64, shard: Option<&[u8]>) -> Vec<PartitionAnswer> {
         let at = |offset| Offset::new(offset).expect("an offset");
         // Use a new base offset each time. A repeated commit would already be on the broker, and would count as stored.
         let base = self.plans_sent.replace(self.plans_sent.get() + 1);
@@ -106,13 +106,16 @@ impl Fixture {
             id: PlanId(1),
             reason: CommitReason::Periodic,
             limits: Limits::default(),
+            format: keyway_rider::MapFormat::Java,
             partitions: slots
                 .map(|slot| PartitionPlan {
                     slot,
                     epoch: Epoch::NONE,
-                    map: map.clone(),
+                    progress: map.clone().into(),
                     leader_epoch: None,
-                    rider: rider.clone(),
+                    rider: PlannedRider::Nothing,
+                    shard: shard.map(<[u8]>::to_vec),
+                    ledger: None,
                     rider_only: false,
                 })
                 .collect(),
@@ -123,7 +126,7 @@ impl Fixture {
             .send(CommitWork::Plan(CommitJob {
                 plan,
                 names,
-                encoding: keyway_rider::MapFormat::Java.into(),
+                encoding: MapEncoding::default(),
             }))
             .expect("the thread is running");
         let finished = self.results.recv_timeout(WAIT_TIMEOUT);
@@ -133,7 +136,7 @@ impl Fixture {
     /// Commits a plan without causal delivery. Returns the results, run-length encoded.
     fn results(&self) -> Vec<(CommitAnswer, usize)> {
         let mut rows: Vec<(CommitAnswer, usize)> = Vec::new();
-        for part in self.commit(22_000, &PlannedRider::Nothing) {
+        for part in self.commit(22_000, None) {
             assert!(part.chars > 3_000, "{part:?}");
             match rows.last_mut() {
                 Some((result, count)) if *result == part.answer => *count += 1,
@@ -229,21 +232,21 @@ fn size_rejection_lowers_request_limit() {
 #[test]
 fn causal_plan_drops_maps_instead_of_splitting() {
     let fixture = Fixture::new();
-    let shard = PlannedRider::Gate(vec![7; CAUSAL_RIDER_BYTES]);
+    let shard = [7; CAUSAL_RIDER_BYTES];
     let count = |results: &[PartitionAnswer], result, stripped| {
         let matches = |part: &&PartitionAnswer| (part.answer, part.stripped) == (result, stripped);
         results.iter().filter(matches).count()
     };
     let all = PARTITIONS as usize;
-    let results = fixture.commit(1, &shard);
+    let results = fixture.commit(1, Some(&shard));
     assert_eq!(count(&results, CommitAnswer::Stored, false), all);
 
     fixture.fail_commits(&[MockFault::Unknown]);
-    let results = fixture.commit(1, &shard);
+    let results = fixture.commit(1, Some(&shard));
     assert_eq!(count(&results, CommitAnswer::Stored, true), all);
 
     fixture.fail_commits(&[MockFault::Unknown; 2]);
-    let results = fixture.commit(1, &shard);
+    let results = fixture.commit(1, Some(&shard));
     assert_eq!(count(&results, CommitAnswer::Repeat, true), all);
     let commit_error = fixture.commit_error();
     let expected = ["600 partitions", "max.message.bytes", "__consumer_offsets"];
@@ -257,7 +260,7 @@ fn causal_plan_drops_maps_instead_of_splitting() {
 fn causal_retry_reports_a_rebalance_as_such() {
     let fixture = Fixture::new();
     fixture.fail_commits(&[MockFault::Unknown, MockFault::RebalanceInProgress]);
-    let results = fixture.commit(1, &PlannedRider::Gate(vec![7; CAUSAL_RIDER_BYTES]));
+    let results = fixture.commit(1, Some(&[7; CAUSAL_RIDER_BYTES]));
     assert_eq!(
         (results[0].answer, results[0].stripped),
         (CommitAnswer::Repeat, true)
