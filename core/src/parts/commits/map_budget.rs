@@ -10,8 +10,6 @@ use super::state_size::StateSize;
 pub(crate) struct HoleMapBudget {
     format: MapFormat,
     broker: Limits,
-    java: Limits,
-    compact: Option<Limits>,
     /// The length of both riders in Base64, an upper bound on their length in the compact format.
     rider_chars: usize,
     /// The bytes of both riders, if there is a rider state.
@@ -24,29 +22,29 @@ impl HoleMapBudget {
         let gate_bytes = text::bytes_within(gate_chars.saturating_sub(rider_chars(0)));
         let with_state_bytes = state.map(|state| gate_bytes + state.bytes());
         let rider_chars = with_state_bytes.map_or(gate_chars, rider_chars);
-        let beside_rider = |format: MapFormat| {
-            let limits = format.limits(commits.limits());
-            limits.capped_at(limits.cap_chars.saturating_sub(rider_chars))
-        };
-        let is_compact = commits.format() == MapFormat::Compact;
         Self {
             format: commits.format(),
             broker: *commits.limits(),
-            java: beside_rider(MapFormat::Java),
-            compact: is_compact.then(|| beside_rider(MapFormat::Compact)),
             rider_chars,
             with_state_bytes,
         }
     }
 
+    /// Returns the limits that the riders leave for a map in this format.
+    fn beside_riders(&self, format: MapFormat) -> Limits {
+        let limits = format.limits(&self.broker);
+        limits.capped_at(limits.cap_chars.saturating_sub(self.rider_chars))
+    }
+
     /// Returns the length of the metadata that carries `progress` and the riders.
     pub(crate) fn chars(&self, progress: &Progress) -> usize {
-        CommitMap::of_progress(self.format, progress, &self.java).inner_chars() + self.rider_chars
+        let java = self.beside_riders(MapFormat::Java);
+        CommitMap::of_progress(self.format, progress, &java).inner_chars() + self.rider_chars
     }
 
     /// Returns true if the commit will carry `progress`. [`CommitMap::in_format`] uses Java's format where only that fits.
     pub(crate) fn fits(&self, progress: &Progress) -> bool {
-        let (map, java) = (progress.map(), &self.java);
+        let (map, java) = (progress.map(), &self.beside_riders(MapFormat::Java));
         let has_key_offsets = !progress.key_offsets().is_empty();
         let is_plain = map.span() <= java.max_window && plain_text_len(map) <= java.cap_chars;
         if is_plain && !has_key_offsets {
@@ -60,7 +58,8 @@ impl HoleMapBudget {
         if has_key_offsets {
             return !CommitMap::of_progress(MapFormat::Compact, progress, java).is_stripped();
         }
-        let fits_compact = |limits| !CommitMap::compact(map, &limits, None).is_stripped();
-        self.compact.is_some_and(fits_compact) || !CommitMap::new(map, java).is_stripped()
+        let fits_compact = self.format == MapFormat::Compact
+            && !CommitMap::compact(map, &self.beside_riders(self.format), None).is_stripped();
+        fits_compact || !CommitMap::new(map, java).is_stripped()
     }
 }

@@ -90,10 +90,6 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         if self.commits.has_ended || !self.gate.riders_fit(most_bytes(self.commits.limits())) {
             return None;
         }
-        if keeps_cut && !self.config.transactional && !self.cut_fits(reason, now) {
-            self.commits.mark_changed();
-            return None;
-        }
         let request = PlanRequest {
             reason,
             // A consistent cut must include the earlier completions of every partition, so `slots` is ignored.
@@ -112,18 +108,31 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         } else {
             size_bound
         };
-        let (mut partitions, mut staged) = (Vec::new(), Vec::new());
-        let (mut left_dirty, mut stays_staged) = (false, false);
+        let (mut covers, mut left_dirty) = (Vec::new(), false);
         for slot in self.slots() {
-            let rider_only = match self.inclusion_of(slot, &request, now) {
-                Inclusion::Included { rider_only } => rider_only,
-                Inclusion::Postponed => {
-                    left_dirty = true;
-                    continue;
+            match self.inclusion_of(slot, &request, now) {
+                Inclusion::Included { rider_only } => {
+                    covers.push((slot, rider_only, self.select_for_commit(slot, bound, now)));
                 }
-                Inclusion::Unneeded => continue,
-            };
-            let cover = self.select_for_commit(slot, bound, now);
+                Inclusion::Postponed => left_dirty = true,
+                Inclusion::Unneeded => {}
+            }
+        }
+        // Without transactions, a consistent cut can't leave out any completion. So it waits for a partition whose hole map
+        // leaves no space for its rider state.
+        let mut overflowing = covers
+            .iter()
+            .filter(|(.., cover)| cover.is_none())
+            .peekable();
+        if keeps_cut && !self.config.transactional && overflowing.peek().is_some() {
+            if reason == CommitReason::Periodic {
+                overflowing.for_each(|(slot, ..)| self.check_overflow(*slot, now));
+            }
+            self.commits.mark_changed();
+            return None;
+        }
+        let (mut partitions, mut staged, mut stays_staged) = (Vec::new(), Vec::new(), false);
+        for (slot, rider_only, cover) in covers {
             match &cover {
                 Some(cover) if self.config.transactional && cover.staged.is_empty() => {}
                 Some(_) => self.partitions[slot.index()].overflow = OverflowWatch::default(),
@@ -164,25 +173,6 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             staged,
             is_blocked_by_map,
         })
-    }
-
-    /// Returns false if a partition's hole map leaves no space for its rider state. Without transactions, a consistent cut
-    /// can't leave out any completion, so it waits for that partition.
-    fn cut_fits(&mut self, reason: CommitReason, now: Timestamp) -> bool {
-        let mut fits = true;
-        for slot in self.slots() {
-            let has_state = self.partitions[slot.index()].rider.state_size().is_some();
-            if has_state
-                && self.needs_commit(slot)
-                && self.select_for_commit(slot, StageOrder::END, now).is_none()
-            {
-                fits = false;
-                if reason == CommitReason::Periodic {
-                    self.check_overflow(slot, now);
-                }
-            }
-        }
-        fits
     }
 
     /// Drops the rewrite of a rider state that has no space beside the restored map. Without progress, the stored commit is
