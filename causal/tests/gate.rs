@@ -38,7 +38,7 @@ fn assign_partition(gate: &mut CausalGate, committed: Option<i64>, rider: Rider)
     let restored = Restored {
         committed: committed.map(offset),
         start: offset(committed.unwrap_or(0)),
-        map: None,
+        progress: None,
         leader_epoch: None,
         rider,
     };

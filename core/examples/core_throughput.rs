@@ -60,14 +60,14 @@ impl Bench {
         let restored = Restored {
             committed: Some(Offset::ZERO),
             start: Offset::ZERO,
-            map: None,
+            progress: None,
             leader_epoch: None,
             rider: keyway_rider::Rider::None,
         };
         let epochs = (0..partitions)
             .map(|_| {
                 let slot = core.add_partition(RouteId(0)).expect("a slot");
-                core.assigned_with(slot, (&restored).into(), Timestamp::ZERO)
+                core.assigned(slot, &restored, None, None, Timestamp::ZERO)
             })
             .collect();
         Self {

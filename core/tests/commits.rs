@@ -6,7 +6,7 @@ use crate::support::{COMMIT_BACKOFF, COMMIT_INTERVAL, Fixture, at, map, pinned};
 use keyway_core::{CommitAnswer, CommitReason, PartitionSlot, Timestamp};
 use keyway_offsets::{Limits, ThresholdRatio};
 
-/// If `Core::assigned_with` did not schedule a commit, the start offset of a new group would not be stored.
+/// If `Core::assigned` did not schedule a commit, the start offset of a new group would not be stored.
 #[test]
 fn initial_position_is_committed_at_once() {
     let mut fixture = Fixture::with_gate(pinned(1), keyway_core::OpenGate, 1);

@@ -22,7 +22,7 @@ impl Process {
         let empty = SLOTS.map(|_| Restored {
             committed: Some(at(0)),
             start: at(0),
-            map: None,
+            progress: None,
             leader_epoch: None,
             rider: Rider::None,
         });
@@ -62,7 +62,7 @@ impl Process {
                 self.stored[part.slot.index()] = Restored {
                     committed: Some(part.progress.committed()),
                     start: part.progress.committed(),
-                    map: Some(part.progress.clipped()),
+                    progress: Some(part.progress.clone()),
                     leader_epoch: part.leader_epoch,
                     rider: part.ledger.as_ref().map_or(Rider::None, |ledger| {
                         let mut sections = Sections::default();
@@ -200,7 +200,11 @@ fn truncation_can_misattribute_crashes() {
     assert_eq!(next.fixture.on_hold, [(1, false)]);
 
     next.finish_only_call(2);
-    assert_eq!(next.stored[0].map, Some(map(1, 2, &[1])), "nothing is lost");
+    assert_eq!(
+        next.stored[0].progress,
+        Some(map(1, 2, &[1]).into()),
+        "nothing is lost"
+    );
 
     assert!(
         next.fixture

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use keyway_offsets::{HoleMap, Limits, Offset, Progress};
+use keyway_offsets::{Limits, Offset, Progress};
 use keyway_rider::ledger::Ledger;
-use keyway_rider::{CommitText, MapFormat, Rider, StateCell};
+use keyway_rider::{CommitText, MapFormat, Rider};
 
-use super::ids::{Epoch, LaneId, MergePlace, PartitionSlot, PlanId};
+use super::ids::{Epoch, LaneId, PartitionSlot, PlanId};
 use super::rider::PlannedRider;
 use super::writes::Staged;
 
@@ -35,39 +35,12 @@ pub struct Restored {
     /// The offset at which reading starts: the committed offset, the log start offset if that is higher, or the log end
     /// offset if the log was truncated below the commit. For a group without a commit, the reset policy chooses it.
     pub start: Offset,
-    /// The committed hole map, already validated against the log.
-    pub map: Option<HoleMap>,
+    /// The committed hole map and the offsets of deferred keys, already validated against the log.
+    pub progress: Option<Progress>,
     /// Leader epoch that the commit carried.
     pub leader_epoch: Option<i32>,
-    /// The application's rider in the commit.
+    /// The commit's rider, with all its sections.
     pub rider: Rider,
-}
-
-/// Everything that an assignment begins with.
-#[derive(Debug)]
-pub struct Assignment<'a> {
-    /// The start position and the restored commit.
-    pub restored: &'a Restored,
-    /// The whole map with the offsets of deferred keys, if the commit has any. It replaces the restored map.
-    pub progress: Option<&'a Progress>,
-    /// The state that changes with the partition's completions, made from its restored rider.
-    pub state: Option<StateCell>,
-    /// Whether the commit has a rider of the application. Without it, the core takes a gate's plain rider for none.
-    pub had_rider: Option<bool>,
-    /// The partition's place in its route's merge.
-    pub merge: Option<MergePlace>,
-}
-
-impl<'a> From<&'a Restored> for Assignment<'a> {
-    fn from(restored: &'a Restored) -> Self {
-        Self {
-            restored,
-            progress: None,
-            state: None,
-            had_rider: None,
-            merge: None,
-        }
-    }
 }
 
 /// What triggered a commit plan.

@@ -9,6 +9,7 @@
 //! ```
 
 use keyway_offsets::Offset;
+use keyway_rider::Rider;
 
 use super::events::Restored;
 use super::ids::PartitionSlot;
@@ -134,6 +135,12 @@ pub trait Gate<P> {
     #[inline]
     fn keeps_cut(&self) -> bool {
         false
+    }
+
+    /// Returns true if this stored rider, taken as one without sections, is a gate's and not the application's.
+    fn is_shard(&self, rider: &Rider) -> bool {
+        let _ = rider;
+        self.keeps_cut()
     }
 
     /// Returns the rider that a commit made now must store with the partition's hole map, if any.

@@ -18,7 +18,7 @@ pub enum RiderSource {
         /// written; `None` to never check.
         refresh: Option<Duration>,
     },
-    /// The riders are the states passed to [`Core::assigned_with`].
+    /// The riders are the states passed to [`Core::assigned`].
     State,
 }
 

@@ -269,18 +269,17 @@ mod tests {
     fn epoch_is_restored_if_map_extends_beyond_start() {
         let offset = |value| Offset::new(value).expect("an offset");
         let hole = keyway_offsets::OffsetRange::single(offset(10));
+        let map = keyway_offsets::HoleMap::new(offset(10), 20, [hole]).expect("a valid map");
+        let progress = Progress::from(map);
         for (start, expected) in [(15, Some(5)), (25, None)] {
             let restored = Restored {
                 committed: Some(offset(10)),
                 start: offset(start),
-                map: Some(
-                    keyway_offsets::HoleMap::new(offset(10), 20, [hole]).expect("a valid map"),
-                ),
+                progress: Some(progress.clone()),
                 leader_epoch: Some(5),
                 rider: keyway_rider::Rider::None,
             };
             let mut partition = Partition::<()>::vacant(RouteId(0));
-            let progress = Progress::from(restored.map.clone().expect("a map"));
             partition.restore(Epoch(1), &restored, &progress.clip_below(restored.start));
             assert_eq!(partition.leader_epochs.newest(), expected);
         }

@@ -139,14 +139,14 @@ impl<'s> Member<'s> {
         let restored = Restored {
             committed: Some(Offset::ZERO),
             start: Offset::ZERO,
-            map: None,
+            progress: None,
             leader_epoch: None,
             rider: Rider::None,
         };
         let epochs = Vec::from_iter((0..logs.len()).map(|partition| {
             let route = RouteId(scenario.route_of(partition) as u16);
             let slot = core.add_partition(route).expect("a free slot");
-            let epoch = core.assigned_with(slot, (&restored).into(), Timestamp::ZERO);
+            let epoch = core.assigned(slot, &restored, None, None, Timestamp::ZERO);
             core.permit_deferral(slot, true);
             epoch
         }));

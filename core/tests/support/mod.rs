@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{Action, Assignment, Config, CrashEvent, MergePlace};
+use keyway_core::internal::{Action, Config, CrashEvent, MergePlace};
 use keyway_core::{
     Arrival, CircuitState, CommitPlan, Core, DeadLetter, Epoch, Gate, KeepAlive, LaneIndex,
     LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending, Staged,
@@ -179,7 +179,7 @@ impl<G: Gate<u64>> Fixture<G> {
         let restored = Restored {
             committed: committed.map(at),
             start: at(start),
-            map,
+            progress: map.map(Into::into),
             leader_epoch: None,
             rider: self.restored_rider.clone(),
         };
@@ -187,14 +187,10 @@ impl<G: Gate<u64>> Fixture<G> {
     }
 
     pub(crate) fn restore(&mut self, slot: u32, restored: &Restored) -> Epoch {
-        let start = Assignment {
-            state: self.rider_state.take(),
-            merge: self.merge_place.take(),
-            ..restored.into()
-        };
+        let (state, place) = (self.rider_state.take(), self.merge_place.take());
         let epoch = self
             .core
-            .assigned_with(PartitionSlot(slot), start, self.now);
+            .assigned(PartitionSlot(slot), restored, state, place, self.now);
         self.epochs[slot as usize] = epoch;
         self.run_actions();
         epoch

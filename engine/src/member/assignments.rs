@@ -211,7 +211,7 @@ impl<C: Cluster> Member<C> {
         self.partitions.report_deleted(&mut self.cx, slot, found)?;
         self.records
             .deferred()
-            .check_restored(&self.cx, slot, found.with_key_offsets.as_ref())
+            .check_restored(&self.cx, slot, found.restored.progress.as_ref())
     }
 
     /// Ends the assignments of these partitions in each component. Returns true if nothing was left to commit, including the

@@ -4,9 +4,11 @@ use std::collections::HashMap;
 
 use keyway_causal::{
     CarriesCauses, CausalGate, CausesError, HeaderValue, Lineage, LineageValue, find_value,
+    sections_of,
 };
 use keyway_core::{Admission, Core, Gate, IsComplete, PartitionSlot, Restored};
 use keyway_offsets::Offset;
+use keyway_rider::Rider;
 
 use crate::api::record::Message;
 
@@ -221,6 +223,11 @@ impl Gate<Message> for EngineGate {
                 Some(freed)
             }
         }
+    }
+
+    /// A member without causal delivery may find a shard too.
+    fn is_shard(&self, rider: &Rider) -> bool {
+        sections_of(rider).shard.is_some()
     }
 
     #[inline]

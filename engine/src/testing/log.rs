@@ -309,7 +309,9 @@ impl Log {
             (Some(stored), Some(commit)) => Restored {
                 committed: Some(stored.offset),
                 start: stored.offset,
-                map: Some(commit.map).filter(|map| map.span() > 0),
+                progress: self
+                    .with_key_offsets(partition, max_window)
+                    .or((commit.map.span() > 0).then(|| commit.map.into())),
                 leader_epoch: stored.leader_epoch,
                 rider: keyway_rider::read(stored.offset, stored.metadata.as_bytes(), max_window)
                     .rider,
@@ -317,7 +319,7 @@ impl Log {
             _ => Restored {
                 committed: None,
                 start: first_start,
-                map: None,
+                progress: None,
                 leader_epoch: None,
                 rider: Rider::None,
             },

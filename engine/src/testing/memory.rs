@@ -223,7 +223,6 @@ impl MemoryCluster {
                 }
             }),
             restored,
-            with_key_offsets: self.log.with_key_offsets(partition, self.max_window),
             topic_id: Some(self.log.records.id(&partition.topic)),
             epoch_bound: None,
             log_end: self.log_end(partition).and_then(Offset::new),

@@ -29,7 +29,7 @@ const MAX_SUPPLIER_BACKOFF: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct PartitionRider {
     /// True if the restored commit had the application's rider or its marker.
-    pub(crate) had_rider: bool,
+    had_rider: bool,
     rewrite: Rewrite,
     state: Option<StateCell>,
     /// The rider state that the transaction in flight will commit.
@@ -63,8 +63,8 @@ pub(crate) enum FinalRider {
 }
 
 impl PartitionRider {
-    /// Takes a plain rider for the gate's if the gate has one, and otherwise for the application's.
-    pub(crate) fn restored(rider: &Rider, has_gate_rider: bool, has_ledger: bool) -> Self {
+    /// `is_shard` is true if a rider without sections is the gate's, and not the application's.
+    pub(crate) fn restored(rider: &Rider, is_shard: bool, has_ledger: bool) -> Self {
         let mut restored = Self::default();
         match rider.bytes().and_then(Sections::decode) {
             Some(sections) => {
@@ -74,7 +74,7 @@ impl PartitionRider {
                     restored.require_rewrite();
                 }
             }
-            None => restored.had_rider = *rider != Rider::None && !has_gate_rider,
+            None => restored.had_rider = *rider != Rider::None && !is_shard,
         }
         restored
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use keyway_core::{PartitionSlot, Restored};
-use keyway_offsets::{Offset, Progress};
+use keyway_offsets::Offset;
 
 use crate::api::errors::stop::StopReason;
 use crate::api::subscription::Subscription;
@@ -52,8 +52,6 @@ pub(crate) struct RestoreResponse {
 pub(crate) struct ResolvedStart {
     pub(crate) restored: Restored,
     pub(crate) topic_id: Option<TopicId>,
-    /// Set if the commit has deferred keys. It replaces the restored map, which ends at the lowest key offset.
-    pub(crate) with_key_offsets: Option<Progress>,
     /// The leader epoch and end offset to validate against the log: below that offset, it must hold no record of a
     /// newer epoch.
     pub(crate) epoch_bound: Option<(i32, i64)>,

@@ -1,8 +1,7 @@
 //! Gives a partition to the core and the commit threads, moves it, and takes it back. `member/assignments.rs` has the order of
 //! all components' steps.
 
-use keyway_causal::sections_of;
-use keyway_core::internal::{Assignment, MergePlace};
+use keyway_core::internal::MergePlace;
 use keyway_core::{CommitFinished, Epoch, PartitionSlot, Restored, RiderSource, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
@@ -33,24 +32,18 @@ impl Partitions {
         // reason.
         cx.shared.set_fence(slot, self.fencing_token(cluster));
         // With external offsets, key offsets are either discarded or rejected after the preparation.
-        let progress = found
-            .with_key_offsets
-            .as_ref()
-            .filter(|_| !self.has_external_offsets());
+        if self.has_external_offsets()
+            && let Some(progress) = &mut continued.restored.progress
+        {
+            *progress = progress.clipped().into();
+        }
         // An idle partition would keep another program's metadata, and report a lost state at each start.
         let has_foreign_metadata =
             state.is_some() && assigned.rider == Rider::Unreadable && assigned.map_discarded;
         let state_bytes = state
             .as_ref()
             .map(|_| assigned.rider.bytes().map_or(0, <[u8]>::len));
-        let start = Assignment {
-            restored: &continued.restored,
-            progress,
-            state,
-            had_rider: Some(assigned.rider != Rider::None),
-            merge,
-        };
-        let epoch = core.assigned_with(slot, start, now);
+        let epoch = core.assigned(slot, &continued.restored, state, merge, now);
         self.register_epoch(core, cx, (slot, epoch), found, now);
         if let Some(bytes) = state_bytes {
             core.state_measured(slot, bytes, now);
@@ -112,7 +105,7 @@ impl Partitions {
         found.restored = Restored {
             committed: None,
             start: offset,
-            map: None,
+            progress: None,
             leader_epoch: None,
             ..found.restored
         };
@@ -123,11 +116,7 @@ impl Partitions {
             .get(&cx.slots.partition(slot).topic, prepared);
         self.out_of_range.remove(slot);
         cx.owned.remove(slot);
-        let start = Assignment {
-            had_rider: Some(sections_of(&found.restored.rider).application != Rider::None),
-            ..(&found.restored).into()
-        };
-        let epoch = core.assigned_with(slot, start, now);
+        let epoch = core.assigned(slot, &found.restored, None, None, now);
         cx.shared.seek_epochs().insert(slot, prepared, epoch);
         self.register_epoch(core, cx, (slot, epoch), &found, now);
         core.pause_by_user(slot);

@@ -98,11 +98,8 @@ impl Partitions {
         let Some(committed) = restored.committed else {
             return Ok(());
         };
-        let progress = newer.or_else(|| found.with_key_offsets.clone());
-        let progress = progress.unwrap_or_else(|| {
-            let map = restored.map.clone();
-            map.unwrap_or(HoleMap::caught_up(committed)).into()
-        });
+        let progress = newer.or_else(|| restored.progress.clone());
+        let progress = progress.unwrap_or_else(|| HoleMap::caught_up(committed).into());
         if let Some(deleted) = DeletedRange::with_key_offsets(&progress, restored.start) {
             self.check_deleted(cx, slot, committed..restored.start)?;
             deleted.report(cx, slot);

@@ -105,6 +105,7 @@ impl DeferredKeys {
         stored: Option<&Progress>,
     ) -> Result<(), StopReason> {
         let support = &self.support[cx.slots.route(slot).index()];
+        let stored = stored.filter(|it| !it.key_offsets().is_empty());
         let Some(selector) = stored.map(Progress::selector) else {
             return Ok(());
         };

@@ -127,7 +127,7 @@ fn restore(world: &mut World, m: usize, p: usize) {
     let restored = Restored {
         committed: committed.map(|committed| committed.offset),
         start,
-        map: map.clone(),
+        progress: map.clone().map(Into::into),
         leader_epoch: None,
         rider: committed.map_or(keyway_rider::Rider::None, |committed| {
             committed.rider(&limits)
@@ -136,7 +136,7 @@ fn restore(world: &mut World, m: usize, p: usize) {
     let complete = committed.map(|committed| committed.complete.clone());
     let now = world.now;
     let member = &mut world.members[m];
-    let epoch = member.core.assigned_with(slot, (&restored).into(), now);
+    let epoch = member.core.assigned(slot, &restored, None, None, now);
     let state = &mut member.slots[p];
     state.assignment = Some(Assignment {
         epoch,

@@ -285,13 +285,13 @@ impl Bench {
         let restored = Restored {
             committed: base.map(|(base, _)| *base),
             start: base.map_or(at(first), |(base, _)| *base),
-            map: base.map(|(base, text)| read(*base, text).0),
+            progress: base.map(|(base, text)| read(*base, text).0.into()),
             leader_epoch: None,
             rider: base.map_or(Rider::None, |(base, text)| read(*base, text).1),
         };
         let epoch = self
             .core
-            .assigned_with(PartitionSlot(slot), (&restored).into(), self.now);
+            .assigned(PartitionSlot(slot), &restored, None, None, self.now);
         self.epochs.insert(slot, epoch);
         self.execute_actions();
     }

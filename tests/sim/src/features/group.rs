@@ -39,18 +39,14 @@ impl World {
         let restored = Restored {
             committed: stored.map(|_| whole.committed()),
             start: progress.committed().max(log_start),
-            map: Some(progress.clipped()),
+            progress: Some(progress.clone()),
             leader_epoch,
             rider: rider_of(stored.and_then(|commit| commit.ledger.as_ref())),
         };
         self.trace(|_| format!("       {:?} starts from {progress:?}", self.member.kind));
         self.restore_attempts(slot);
         let core = &mut self.member.core;
-        let start = keyway_core::internal::Assignment {
-            progress: Some(&progress),
-            ..(&restored).into()
-        };
-        let epoch = core.assigned_with(slot, start, self.now);
+        let epoch = core.assigned(slot, &restored, None, None, self.now);
         core.permit_deferral(slot, true);
         let end = progress.map().highest() + 1;
         self.member.assignments[slot.index()] = Assignment {

@@ -148,7 +148,7 @@ pub(super) fn assign(world: &mut World, partition: usize) -> Check {
     let restored = Restored {
         committed: committed.as_ref().map(|committed| committed.offset),
         start: offset_of(start),
-        map: map.clone(),
+        progress: map.clone().map(Into::into),
         leader_epoch: committed
             .as_ref()
             .and_then(|committed| committed.leader_epoch),
@@ -173,15 +173,14 @@ pub(super) fn assign(world: &mut World, partition: usize) -> Check {
     member.confirm_membership(now, now);
     let rider_state = RiderChecksum::restored(&restored.rider);
     let has_state = world.scenario.core.riders == RiderSource::State;
-    let assignment = keyway_core::internal::Assignment {
-        state: has_state.then(|| StateCell::new(rider_state.clone())),
-        merge: Some(MergePlace {
-            partition: 0,
-            topic: partition,
-        }),
-        ..(&restored).into()
+    let cell = has_state.then(|| StateCell::new(rider_state.clone()));
+    let place = MergePlace {
+        partition: 0,
+        topic: partition,
     };
-    let epoch = member.core.assigned_with(slot, assignment, now);
+    let epoch = member
+        .core
+        .assigned(slot, &restored, cell, Some(place), now);
     member.core.topic_identified(slot);
     member.last_assigned_at = now;
     if rider_state != RiderChecksum::default() {

@@ -268,7 +268,6 @@ impl Restorer {
             }),
             topic_id: offsets.topic_id.and_then(TopicId::new),
             restored: resolution.restored,
-            with_key_offsets: resolution.with_key_offsets,
             epoch_bound: resolution.epoch_bound,
             log_end: Offset::new(offsets.range.end),
             forbidden_reset: reset_check::forbidden_reset(offsets, self.policy.resets, pre_join),

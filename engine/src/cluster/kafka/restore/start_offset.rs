@@ -38,8 +38,6 @@ pub(super) struct PartitionOffsets {
 #[derive(Clone, Debug)]
 pub(super) struct Resolution {
     pub(super) restored: Restored,
-    /// Set if the commit has deferred keys. It replaces the restored map, which ends at the lowest key offset.
-    pub(super) with_key_offsets: Option<Progress>,
     /// The leader epoch and end offset to validate against the log: below that offset, it must hold no record of a
     /// newer epoch.
     pub(super) epoch_bound: Option<(i32, i64)>,
@@ -174,11 +172,10 @@ pub(super) fn resolve(offsets: &PartitionOffsets, policy: &RestorePolicy) -> Res
         restored: Restored {
             committed: Some(committed),
             start,
-            map: progress.as_ref().map(Progress::clipped),
+            progress,
             leader_epoch: offsets.committed.leader_epoch.or(missing_epoch),
             rider,
         },
-        with_key_offsets: progress.filter(|progress| !progress.key_offsets().is_empty()),
         discarded,
         exceeds_log_end,
         truncated_at: truncated_at.filter(|offset| offset.get() < reach),
@@ -234,7 +231,6 @@ impl Resolution {
     fn at(restored: Restored) -> Self {
         Self {
             restored,
-            with_key_offsets: None,
             epoch_bound: None,
             discarded: None,
             exceeds_log_end: false,
@@ -253,7 +249,7 @@ fn restart_on_new_log(offsets: &PartitionOffsets, policy: &RestorePolicy) -> Res
     let restored = Restored {
         committed: None,
         start,
-        map: None,
+        progress: None,
         leader_epoch: None,
         // The committed rider belongs to the former log, so it is unusable.
         rider: match rider {
@@ -332,7 +328,7 @@ fn start_without_commit(offsets: &PartitionOffsets, policy: &RestorePolicy) -> R
     Restored {
         committed: None,
         start: at(from),
-        map: None,
+        progress: None,
         leader_epoch: None,
         rider: Rider::None,
     }
@@ -445,7 +441,14 @@ mod tests {
     fn map_within_log_is_used() {
         let (restored, discarded) = resolve(&offsets(Some(100), &text(), (0, 110)), &POLICY);
         assert_eq!(discarded, None);
-        assert_eq!(restored.map.expect("a map").highest_complete(), 109);
+        assert_eq!(
+            restored
+                .progress
+                .expect("a map")
+                .clipped()
+                .highest_complete(),
+            109
+        );
     }
 
     /// Regression test: a hole map that extends past the log end offset must not be used.
@@ -453,7 +456,10 @@ mod tests {
     fn map_past_log_end_is_discarded() {
         let (restored, discarded) = resolve(&offsets(Some(100), &text(), (0, 109)), &POLICY);
         assert_eq!(discarded.expect("discarded").reason, PAST_LOG_END);
-        assert_eq!((restored.start.get(), restored.map.is_none()), (100, true));
+        assert_eq!(
+            (restored.start.get(), restored.progress.is_none()),
+            (100, true)
+        );
     }
 
     /// Returns the metadata of a hole map with base 100, highest offset 109 and a hole at 100, plus a rider.
@@ -495,7 +501,7 @@ mod tests {
         };
         let (restored, discarded) = resolve(&mirrored, &policy);
         assert_eq!(restored.rider, Rider::Present(b"hi".to_vec()));
-        assert!(discarded.is_some() && restored.map.is_none());
+        assert!(discarded.is_some() && restored.progress.is_none());
     }
 
     /// Regression test: reading must not continue at a committed offset beyond the log end offset.
@@ -537,7 +543,10 @@ mod tests {
             };
             let (restored, discarded) = resolve(&offsets, &POLICY);
             assert_eq!(restored.start.get(), committed);
-            (restored.map, discarded.map(|discarded| discarded.reason))
+            (
+                restored.progress.as_ref().map(Progress::clipped),
+                discarded.map(|discarded| discarded.reason),
+            )
         };
         let (named, identified) = (written_for(None), written_for(Some(id)));
         assert_eq!(read(&named, 100, Some(id)), (Some(map.clone()), None));
@@ -577,7 +586,7 @@ mod tests {
                 ..POLICY
             };
             let (restored, discarded) = resolve(&offsets, &policy);
-            assert_eq!(restored.map.is_some(), is_used);
+            assert_eq!(restored.progress.is_some(), is_used);
             assert_eq!(restored.leader_epoch, missing_epoch.filter(|_| is_used));
             let reason = discarded.map(|discarded| discarded.reason);
             assert_eq!(reason, (!is_used).then_some("no_leader_epoch"));
@@ -614,7 +623,7 @@ mod tests {
     #[test]
     fn truncation_clips_the_map() {
         let resolution = truncated_log(Some(104), (0, 300));
-        let map = resolution.restored.map.expect("a map");
+        let map = resolution.restored.progress.expect("a map").clipped();
         assert_eq!((map.base().get(), map.highest()), (100, 103));
         assert_eq!(resolution.truncated_at, Some(at(104)));
         assert_eq!(resolution.epoch_bound, None, "already validated");
@@ -622,10 +631,13 @@ mod tests {
 
         let below = truncated_log(Some(60), (0, 300));
         assert_eq!(below.restored.start.get(), 60);
-        assert_eq!((below.restored.map, below.discarded), (None, None));
+        assert_eq!((below.restored.progress, below.discarded), (None, None));
 
         let whole = truncated_log(Some(110), (0, 300));
-        assert_eq!(whole.restored.map.expect("a map").highest(), 109);
+        assert_eq!(
+            whole.restored.progress.expect("a map").clipped().highest(),
+            109
+        );
         assert_eq!(whole.truncated_at, None);
 
         let deleted = truncated_log(Some(60), (80, 300));
@@ -637,7 +649,10 @@ mod tests {
     #[test]
     fn short_log_after_election_is_truncated() {
         let inside = truncated_log(None, (0, 105));
-        assert_eq!(inside.restored.map.expect("a map").highest(), 104);
+        assert_eq!(
+            inside.restored.progress.expect("a map").clipped().highest(),
+            104
+        );
         assert_eq!(inside.epoch_bound, Some((3, 105)));
         assert!(inside.exceeds_log_end);
         let below = truncated_log(None, (0, 70));
