@@ -251,8 +251,8 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns the next action. After an event, execute actions until there is none.
     ///
-    /// Most are queued in the order of their causes, and a new kind belongs in that queue. The others are kept apart,
-    /// because [`Core::free_slots`] waits for the queue, and released programs take keep-alives alone.
+    /// Most are queued in the order of their causes, and a new kind belongs in that queue. Those of the crash guard
+    /// and of merges are kept apart, because [`Core::free_slots`] waits for the queue.
     #[doc(hidden)]
     #[inline]
     pub fn next_action(&mut self) -> Option<Action<P>> {
@@ -264,10 +264,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return Some(action);
         }
         invariants::debug_check(self);
-        let overflow = self.commits.overflow.take().map(Action::CommitOverflow);
-        overflow
-            .or_else(|| self.keep_alives.take_planned().map(Action::KeepAlive))
-            .or_else(|| self.next_merge_action())
+        self.next_merge_action()
     }
 
     /// Recycles the vector of a dispatch, so that the next dispatch needs no allocation.
@@ -399,6 +396,7 @@ impl<P, G> Core<P, G> {
             keep_alives: &mut self.keep_alives,
             commits: &mut self.commits,
             partitions: &mut self.partitions,
+            actions: &mut self.actions,
         }
     }
 }

@@ -99,10 +99,10 @@ pub mod internal {
     #[cfg(feature = "mutants")]
     pub use crate::base::mutate;
     pub use crate::base::{
-        Acknowledged, Action, BatchLimit, CommitOverflow, CrashEvent, CrashLoop, FailureCause,
-        Filter, KeyDeferral, MergePlace, MergeSettings, Mutant, OverloadHooks, OverloadPolicy,
-        Pushback, RouteSettings, Speed, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus,
-        TransactionEnd, WaitReason, Waits, WorkerReport, mutated,
+        Acknowledged, Action, BatchLimit, CrashEvent, CrashLoop, FailureCause, Filter, KeyDeferral,
+        MergePlace, MergeSettings, Mutant, OverloadHooks, OverloadPolicy, Pushback, RouteSettings,
+        Speed, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus, TransactionEnd,
+        WaitReason, Waits, WorkerReport, mutated,
     };
     pub use crate::core::{Config, LedgerSetup, Pipelining, check_invariants};
     pub use crate::parts::catch_up::CatchUp;

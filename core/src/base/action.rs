@@ -63,8 +63,6 @@ pub enum Action<P> {
     Crash(CrashEvent),
     /// Stop the member.
     Stop(StopCause),
-    /// Stop the member, since a partition can't progress under the metadata limit.
-    CommitOverflow(CommitOverflow),
 }
 
 /// A request to recommit the stored offsets of these partitions. Respond with [`Core::keep_alive_finished`](crate::Core::keep_alive_finished); nothing
@@ -106,15 +104,13 @@ pub enum StopCause {
         /// One of the rejected partitions.
         slot: PartitionSlot,
     },
-}
-
-/// A partition that makes no progress because its commit exceeds the metadata limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CommitOverflow {
-    /// The partition.
-    pub slot: PartitionSlot,
-    /// The length of the offset metadata in characters.
-    pub chars: usize,
-    /// The limit in characters.
-    pub limit: usize,
+    /// A partition makes no progress because its commit exceeds the metadata limit.
+    CommitTooLarge {
+        /// The partition.
+        slot: PartitionSlot,
+        /// The length of the offset metadata in characters.
+        chars: usize,
+        /// The limit in characters.
+        limit: usize,
+    },
 }

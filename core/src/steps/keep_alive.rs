@@ -1,6 +1,8 @@
 //! Plans [keep-alive commits](crate::parts::commits::keep_alive) and applies their results.
 
-use crate::base::{CommitAnswer, KeepAlive, Mutant, PartitionSlot, Timestamp, mutated};
+use std::collections::VecDeque;
+
+use crate::base::{Action, CommitAnswer, KeepAlive, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::commits::keep_alive::{KeepAliveState, KeepAlives};
 use crate::parts::commits::schedule::Commits;
 use crate::state::partition::{Partition, Phase};
@@ -32,6 +34,7 @@ pub(crate) struct KeepAliveHandler<'a, P> {
     pub(crate) keep_alives: &'a mut KeepAlives,
     pub(crate) commits: &'a mut Commits,
     pub(crate) partitions: &'a mut [Partition<P>],
+    pub(crate) actions: &'a mut VecDeque<Action<P>>,
 }
 
 impl<P> KeepAliveHandler<'_, P> {
@@ -136,6 +139,7 @@ impl<P> KeepAliveHandler<'_, P> {
         };
         let partitions = chosen.iter().map(begin).collect();
         self.keep_alives.planned_at = now;
-        self.keep_alives.planned = Some(KeepAlive { id, partitions });
+        self.actions
+            .push_back(Action::KeepAlive(KeepAlive { id, partitions }));
     }
 }

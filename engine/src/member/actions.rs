@@ -1,6 +1,6 @@
 //! Executes the core's actions. This is the engine's only match on them.
 
-use keyway_core::internal::{Action, CommitOverflow, TransactionEnd};
+use keyway_core::internal::{Action, TransactionEnd};
 use keyway_core::{
     CommitPlan, DeadLetter, PartitionSlot, RouteId, Sending, Staged, Timestamp, Transaction,
     WorkerIndex,
@@ -81,15 +81,6 @@ impl<C: Cluster> Member<C> {
                     self.stages.report_merge_timeout(&mut self.cx, place);
                 }
                 Action::Crash(event) => health::log_crash_event(&self.core, &mut self.cx, event),
-                Action::CommitOverflow(CommitOverflow { slot, chars, limit }) => {
-                    let partition = self.cx.slots.partition(slot).clone();
-                    let reason = StopReason::CommitTooLarge {
-                        partition,
-                        chars,
-                        limit,
-                    };
-                    self.stop_with(reason, now);
-                }
                 Action::Pause(slot) => batched.pause(self.on_fetch_change(slot, true)),
                 Action::Resume(slot) => batched.resume(self.on_fetch_change(slot, false)),
                 Action::Stop(cause) => {

@@ -258,6 +258,11 @@ impl Slots {
                 offset: offset.get(),
                 attempts,
             },
+            StopCause::CommitTooLarge { slot, chars, limit } => StopReason::CommitTooLarge {
+                partition: self.partition(slot).clone(),
+                chars,
+                limit,
+            },
             StopCause::CutTorn { slot } => StopReason::CutTorn {
                 partition: self.partition(slot).clone(),
             },

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::base::{KeepAlive, Mutant, Timestamp, mutated};
+use crate::base::{Mutant, Timestamp, mutated};
 #[cfg(doc)]
 use crate::core::Core;
 
@@ -26,8 +26,6 @@ pub(crate) struct KeepAlives {
     /// The end of the backoff after the last keep-alive.
     pub(crate) not_before: Timestamp,
     pub(crate) planned_at: Timestamp,
-    /// The planned keep-alive, until the driver takes it as an action.
-    pub(crate) planned: Option<KeepAlive>,
     /// True once the final keep-alive at shutdown has been planned.
     pub(crate) is_final_planned: bool,
 }
@@ -76,10 +74,6 @@ impl KeepAlives {
 
     pub(crate) fn enable(&mut self, interval: Duration) {
         self.interval = (!mutated(Mutant::NoKeepAlive)).then_some(interval);
-    }
-
-    pub(crate) fn take_planned(&mut self) -> Option<KeepAlive> {
-        self.planned.take()
     }
 
     /// Returns when the next keep-alive may be due, for a quiet partition or to renew the membership lease.

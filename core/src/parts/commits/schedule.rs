@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use keyway_offsets::Limits;
 use keyway_rider::MapFormat;
 
-use crate::base::{
-    CommitOverflow, Mutant, PartitionAnswer, PartitionSlot, PlanId, Timestamp, mutated,
-};
+use crate::base::{Mutant, PartitionAnswer, PartitionSlot, PlanId, Timestamp, mutated};
 
 /// The state of commits that all partitions share.
 #[derive(Debug)]
@@ -32,8 +30,6 @@ pub(crate) struct Commits {
     pending_commits: BTreeMap<PartitionSlot, Timestamp>,
     /// True once no further commit may be planned.
     pub(crate) has_ended: bool,
-    /// Set when a partition gives up, until the caller takes it.
-    pub(crate) overflow: Option<CommitOverflow>,
 }
 
 /// After the broker rejects metadata as too large, the limit is lowered to this fraction of the rejected length: seven
@@ -54,7 +50,6 @@ impl Commits {
             may_have_changes: false,
             pending_commits: BTreeMap::new(),
             has_ended: false,
-            overflow: None,
         }
     }
 

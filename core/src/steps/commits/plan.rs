@@ -10,8 +10,8 @@ use keyway_rider::most_bytes;
 use super::CommitHandler;
 use super::bound::TransactionBound;
 use crate::base::{
-    Action, CommitOverflow, CommitPlan, CommitReason, Gate, Mutant, PartitionPlan, PartitionSlot,
-    PlanId, StageOrder, Staged, Timestamp, Transaction, mutated,
+    Action, CommitPlan, CommitReason, Gate, Mutant, PartitionPlan, PartitionSlot, PlanId,
+    StageOrder, Staged, StopCause, Timestamp, Transaction, mutated,
 };
 use crate::parts::commits::map_budget::HoleMapBudget;
 use crate::parts::commits::overflow::OverflowWatch;
@@ -283,7 +283,12 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             .record_plan(chars.is_some(), is_active, version, now);
         if gives_up && let Some(chars) = chars {
             let limit = self.commits.limits().cap_chars;
-            self.commits.overflow = Some(CommitOverflow { slot, chars, limit });
+            self.actions
+                .push_back(Action::Stop(StopCause::CommitTooLarge {
+                    slot,
+                    chars,
+                    limit,
+                }));
         }
     }
 

@@ -44,7 +44,6 @@ pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
             | Action::BeginBarrier { .. }
             | Action::MergeTimedOut(_)
             | Action::Crash(_)
-            | Action::CommitOverflow(_)
             | Action::Stop(_)) => return World::violation("commands", format!("{m}: {other:?}")),
         }
     }

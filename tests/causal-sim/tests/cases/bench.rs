@@ -377,7 +377,6 @@ impl Bench {
                 | Action::BeginBarrier { .. }
                 | Action::MergeTimedOut(_)
                 | Action::Crash(_)
-                | Action::CommitOverflow(_)
                 | Action::WriteDeadLetter(_) => {}
             }
         }

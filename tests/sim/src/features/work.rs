@@ -60,8 +60,7 @@ impl World {
                 | Action::BeginBarrier { .. }
                 | Action::MergeTimedOut(_)
                 | Action::StateLost(..)
-                | Action::Stop(_)
-                | Action::CommitOverflow(_)) => {
+                | Action::Stop(_)) => {
                     return ensure(false, "commands", || format!("{other:?} is unexpected"));
                 }
             }

@@ -1,7 +1,7 @@
 //! Executes the core's actions and checks each of them.
 
 use keyway_core::internal::Action;
-use keyway_core::{CircuitState, CommitPlan, RouteId, Shape, Task, Work, WorkerIndex};
+use keyway_core::{CircuitState, CommitPlan, RouteId, Shape, StopCause, Task, Work, WorkerIndex};
 
 use crate::coverage::Event;
 use crate::invariants::{
@@ -41,7 +41,7 @@ pub(super) fn execute_actions(world: &mut World, index: usize) -> Check {
                 super::membership::send_keep_alive(world, index, keep_alive)?;
             }
             Action::MergeTimedOut(_) => has_merge_timeout = true,
-            Action::CommitOverflow(_) => {
+            Action::Stop(StopCause::CommitTooLarge { .. }) => {
                 raise_metadata_limit(world, index)?;
                 stops = true;
             }
