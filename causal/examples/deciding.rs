@@ -47,12 +47,22 @@ fn main() {
             CausesView::parse(black_box(&header)).is_ok_and(|view| view.merge_into(&mut frontier))
         });
         print_timing("check, merge and decide: ready", || {
-            let admitted = settled.admit(OWN_PARTITION, Offset::ZERO, black_box(&mut record));
+            let admitted = settled.admit(
+                OWN_PARTITION,
+                Offset::ZERO,
+                black_box(&mut record),
+                &|_, _| false,
+            );
             assert_eq!(admitted, Admission::Ready);
         });
         let mut open = gate(&causes, false);
         print_timing("check, merge and decide: held, then dropped", || {
-            let admitted = open.admit(OWN_PARTITION, Offset::ZERO, black_box(&mut record));
+            let admitted = open.admit(
+                OWN_PARTITION,
+                Offset::ZERO,
+                black_box(&mut record),
+                &|_, _| false,
+            );
             assert_eq!(admitted, Admission::Held);
             Gate::<StampedRecord>::ended(&mut open, OWN_PARTITION);
         });

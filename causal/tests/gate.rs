@@ -91,7 +91,12 @@ fn missing_shard_marks_next_shards_lossy() {
     assert_eq!(gate.stamp(), Err(lost));
     assert!(next_committed_shard(&mut gate).is_lossy);
     // Incoming records still wait for their causes, even though a rider was lost.
-    let held = gate.admit(SLOT, offset(1), &mut stamped_record(&[(1, 0, 0)]));
+    let held = gate.admit(
+        SLOT,
+        offset(1),
+        &mut stamped_record(&[(1, 0, 0)]),
+        &|_, _| false,
+    );
     assert_eq!(held, Admission::Held);
 }
 
@@ -150,10 +155,16 @@ fn shard_omits_positions_stored_elsewhere() {
         SLOT,
         offset(0),
         &mut stamped_record(&[(9, 0, 30), (9, 1, 7)]),
+        &|_, _| false,
     );
     let learned = next_committed_shard(&mut gate).learned;
     assert_eq!(learned, causes(&[(9, 1, 7)]));
-    gate.admit(SLOT, offset(1), &mut stamped_record(&[(9, 0, 34)]));
+    gate.admit(
+        SLOT,
+        offset(1),
+        &mut stamped_record(&[(9, 0, 34)]),
+        &|_, _| false,
+    );
     let learned = next_committed_shard(&mut gate).learned;
     assert_eq!(learned, causes(&[(9, 0, 34), (9, 1, 7)]));
 }
@@ -170,7 +181,12 @@ fn shard_is_inherited_whole() {
         !Gate::<StampedRecord>::owes_rider(&gate, SLOT),
         "the inherited rider is already committed"
     );
-    gate.admit(SLOT, offset(5), &mut stamped_record(&[(9, 0, 2)]));
+    gate.admit(
+        SLOT,
+        offset(5),
+        &mut stamped_record(&[(9, 0, 2)]),
+        &|_, _| false,
+    );
     assert_eq!(
         next_committed_shard(&mut gate).learned,
         causes(&[(9, 0, 33)])
@@ -189,7 +205,12 @@ fn shard_stays_dirty_until_acked() {
     };
     respond(&mut gate, true);
     assert!(!owes(&gate));
-    gate.admit(SLOT, offset(0), &mut stamped_record(&[(9, 0, 3)]));
+    gate.admit(
+        SLOT,
+        offset(0),
+        &mut stamped_record(&[(9, 0, 3)]),
+        &|_, _| false,
+    );
     assert!(owes(&gate));
     respond(&mut gate, false);
     assert!(owes(&gate));
@@ -202,7 +223,7 @@ fn oversized_shard_is_flagged_as_lost() {
     let mut gate = gate(CausalConfig::default(), &[]);
     assign_partition(&mut gate, None, Rider::None);
     let many: Vec<_> = (0..200).map(|n| (9, n, i64::from(n) << 40)).collect();
-    gate.admit(SLOT, offset(0), &mut stamped_record(&many));
+    gate.admit(SLOT, offset(0), &mut stamped_record(&many), &|_, _| false);
     assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 3_069) && gate.may_stamp().is_ok());
     assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 100));
     // The loss outlasts a reload of the commits, which may not show it yet.
@@ -229,7 +250,9 @@ fn default_shard_holds_120_topics_of_one_partition() {
         let entries: Vec<_> = (2..2 + topics)
             .map(|topic| (topic, 0, 1_000_000_000))
             .collect();
-        gate.admit(SLOT, offset(0), &mut stamped_record(&entries));
+        gate.admit(SLOT, offset(0), &mut stamped_record(&entries), &|_, _| {
+            false
+        });
         assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 3_069));
         assert_eq!(gate.may_stamp().is_ok(), fits, "{topics}");
     }
@@ -250,6 +273,7 @@ fn forgotten_topic_is_dropped_unless_consumed() {
         SLOT,
         offset(5),
         &mut stamped_record(&[(1, 1, 3), (9, 0, 7)]),
+        &|_, _| false,
     );
     let rider = Gate::<StampedRecord>::rider(&mut gate, SLOT).unwrap();
     assert_eq!(Shard::decode(&rider).unwrap().learned, causes(&[(8, 0, 1)]));
@@ -269,7 +293,10 @@ fn headers_and_stamps_have_size_limit() {
     let mut many = stamped_record(&[(9, 0, 1), (9, 1, 1), (9, 2, 1), (9, 3, 1), (9, 4, 1)]);
     let mut gate = self::gate(small(), &[]);
     assign_partition(&mut gate, None, Rider::None);
-    assert_eq!(gate.admit(SLOT, offset(0), &mut many), Admission::Held);
+    assert_eq!(
+        gate.admit(SLOT, offset(0), &mut many, &|_, _| false),
+        Admission::Held
+    );
     assert!(matches!(
         gate.take_stop(),
         Some(CausalStop::HeaderTooLarge { .. })
@@ -281,6 +308,7 @@ fn headers_and_stamps_have_size_limit() {
             SLOT,
             offset(i64::from(n)),
             &mut stamped_record(&[(n, 0, 1)]),
+            &|_, _| false,
         );
     }
     assert!(matches!(
@@ -365,7 +393,12 @@ fn deleted_topic_releases_waiters() {
     let mut gate = gate(CausalConfig::default(), &[]);
     gate.add_topic("two", topic(2), 1);
     assign_partition(&mut gate, None, Rider::None);
-    let held = gate.admit(SLOT, offset(0), &mut stamped_record(&[(2, 0, 8)]));
+    let held = gate.admit(
+        SLOT,
+        offset(0),
+        &mut stamped_record(&[(2, 0, 8)]),
+        &|_, _| false,
+    );
     assert_eq!(held, Admission::Held);
     gate.topic_deleted(topic(2));
     let freed = Gate::<StampedRecord>::next_freed(&mut gate);

@@ -2,14 +2,16 @@
 
 use crate::support::{COMMIT_BACKOFF, COMMIT_INTERVAL, Fixture, RETRY_DELAY, pinned, pool};
 use keyway_core::internal::Config;
-use keyway_core::{Admission, CommitAnswer, CommitReason, Gate, PartitionSlot, StopCause};
+use keyway_core::{
+    Admission, CommitAnswer, CommitReason, Gate, IsComplete, PartitionSlot, StopCause,
+};
 use keyway_offsets::Offset;
 
 /// A gate that admits everything and requires consistent cuts.
 struct ConsistentCutGate;
 
 impl Gate<u64> for ConsistentCutGate {
-    fn admit(&mut self, _: PartitionSlot, _: Offset, _: &mut u64) -> Admission {
+    fn admit(&mut self, _: PartitionSlot, _: Offset, _: &mut u64, _: IsComplete<'_>) -> Admission {
         Admission::Ready
     }
 

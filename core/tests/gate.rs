@@ -1,14 +1,20 @@
 //! The causal gate: a record that waits for its causes blocks its lane, occupies no worker, and runs when released.
 
 use crate::support::{Fixture, pinned};
-use keyway_core::{Admission, Gate, PartitionSlot};
+use keyway_core::{Admission, Gate, IsComplete, PartitionSlot};
 use keyway_offsets::Offset;
 
 /// A causal gate that blocks the records at odd offsets.
 struct OddGate;
 
 impl Gate<u64> for OddGate {
-    fn admit(&mut self, _: PartitionSlot, offset: Offset, _: &mut u64) -> Admission {
+    fn admit(
+        &mut self,
+        _: PartitionSlot,
+        offset: Offset,
+        _: &mut u64,
+        _: IsComplete<'_>,
+    ) -> Admission {
         if offset.get() % 2 == 1 {
             Admission::Held
         } else {

@@ -8,11 +8,7 @@ use super::{CarriesCauses, CausalGate, CausalStop};
 use crate::Shard;
 
 impl<P: CarriesCauses> Gate<P> for CausalGate {
-    fn admit(&mut self, slot: PartitionSlot, offset: Offset, payload: &mut P) -> Admission {
-        self.admit_with(slot, offset, payload, &|_, _| false)
-    }
-
-    fn admit_with(
+    fn admit(
         &mut self,
         slot: PartitionSlot,
         offset: Offset,

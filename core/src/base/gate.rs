@@ -36,21 +36,13 @@ pub type IsComplete<'a> = &'a dyn Fn(PartitionSlot, Offset) -> bool;
 pub trait Gate<P> {
     /// Admits or blocks a record. Called once per record, in arrival order, before anything else has access to the
     /// payload.
-    fn admit(&mut self, slot: PartitionSlot, offset: Offset, payload: &mut P) -> Admission;
-
-    /// Like [`Gate::admit`], with access to the hole maps.
-    #[doc(hidden)]
-    #[inline]
-    fn admit_with(
+    fn admit(
         &mut self,
         slot: PartitionSlot,
         offset: Offset,
         payload: &mut P,
         is_complete: IsComplete<'_>,
-    ) -> Admission {
-        let _ = is_complete;
-        self.admit(slot, offset, payload)
-    }
+    ) -> Admission;
 
     /// Event: the partition was read up to `next`, so the offsets without a record below it are complete.
     #[doc(hidden)]
@@ -198,7 +190,7 @@ pub struct OpenGate;
 
 impl<P> Gate<P> for OpenGate {
     #[inline]
-    fn admit(&mut self, _: PartitionSlot, _: Offset, _: &mut P) -> Admission {
+    fn admit(&mut self, _: PartitionSlot, _: Offset, _: &mut P, _: IsComplete<'_>) -> Admission {
         Admission::Ready
     }
 }

@@ -247,9 +247,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             lane.0 ^= epoch.0 << 32;
         }
         let is_complete = completions(&self.partitions, &self.staging);
-        let admission =
-            self.gate
-                .admit_with(slot, arrival.offset, &mut arrival.payload, &is_complete);
+        let admission = self
+            .gate
+            .admit(slot, arrival.offset, &mut arrival.payload, &is_complete);
         let awaiting_causes = admission == Admission::Held && !mutated(Mutant::HeldRuns);
         let at = TaskRef {
             offset: arrival.offset,

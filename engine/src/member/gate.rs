@@ -109,12 +109,7 @@ impl CarriesCauses for Message {
 
 impl Gate<Message> for EngineGate {
     #[inline]
-    fn admit(&mut self, slot: PartitionSlot, offset: Offset, payload: &mut Message) -> Admission {
-        self.admit_with(slot, offset, payload, &|_, _| false)
-    }
-
-    #[inline]
-    fn admit_with(
+    fn admit(
         &mut self,
         slot: PartitionSlot,
         offset: Offset,
@@ -124,7 +119,7 @@ impl Gate<Message> for EngineGate {
         match self {
             Self::Open => Admission::Ready,
             Self::Causal(gate, events) => {
-                let admission = gate.admit_with(slot, offset, payload, is_complete);
+                let admission = gate.admit(slot, offset, payload, is_complete);
                 if let (Admission::Held, Some(events)) = (admission, events) {
                     events.record_held(slot, offset, payload.key());
                 }

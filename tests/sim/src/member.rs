@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use keyway_core::internal::{Action, Config, MergeSettings};
 use keyway_core::{
-    Admission, CircuitState, CommitPlan, Core, DeadLetter, Gate, LaneNames, Leases, PartitionSlot,
-    RouteId, Sending, Shape, Staged, TaskRef, Timestamp, WorkerIndex,
+    Admission, CircuitState, CommitPlan, Core, DeadLetter, Gate, IsComplete, LaneNames, Leases,
+    PartitionSlot, RouteId, Sending, Shape, Staged, TaskRef, Timestamp, WorkerIndex,
 };
 use keyway_offsets::Offset;
 
@@ -25,7 +25,13 @@ use crate::sequence::Sequencing;
 pub(crate) struct HoldMarkedGate;
 
 impl Gate<Payload> for HoldMarkedGate {
-    fn admit(&mut self, _: PartitionSlot, _: Offset, payload: &mut Payload) -> Admission {
+    fn admit(
+        &mut self,
+        _: PartitionSlot,
+        _: Offset,
+        payload: &mut Payload,
+        _: IsComplete<'_>,
+    ) -> Admission {
         if payload.waits_at_gate {
             Admission::Held
         } else {

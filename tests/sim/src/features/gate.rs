@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keyway_core::{Admission, Gate, PartitionSlot};
+use keyway_core::{Admission, Gate, IsComplete, PartitionSlot};
 use keyway_offsets::Offset;
 
 use super::Event;
@@ -15,7 +15,13 @@ pub(super) struct MarkGate {
 }
 
 impl Gate<Record> for MarkGate {
-    fn admit(&mut self, slot: PartitionSlot, offset: Offset, record: &mut Record) -> Admission {
+    fn admit(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        record: &mut Record,
+        _: IsComplete<'_>,
+    ) -> Admission {
         if !record.has_causes {
             return Admission::Ready;
         }
