@@ -54,10 +54,7 @@ fn failed_record_passes_a_later_hold_of_its_batch() {
     fixture.arrive(&[(0, "a"), (1, "a")]);
     let results = std::cell::Cell::new(0);
     fixture.report(0, &[0, 1], false, |payload| match results.replace(1) {
-        0 => Verdict::Failed {
-            payload,
-            after: None,
-        },
+        0 => Verdict::failed(payload, None),
         _ => Verdict::GiveUp { payload },
     });
     fixture.advance_clock(RETRY_DELAY);
@@ -168,9 +165,8 @@ fn merge_keeps_a_requested_delay() {
     }
     let (delayed, delay) = (fixture.running(), Duration::from_secs(60));
     let after = Some(delay);
-    fixture.report(0, &delayed, false, |payload| Verdict::Failed {
-        payload,
-        after,
+    fixture.report(0, &delayed, false, |payload| {
+        Verdict::failed(payload, after)
     });
     for _ in 0..3 {
         let running = fixture.running();

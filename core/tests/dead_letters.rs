@@ -205,10 +205,7 @@ fn batch_dead_letters_keep_lane_order() {
     fixture.done(&[0]);
     assert_eq!(fixture.running(), [1, 2, 3]);
     fixture.report(0, &[1, 2, 3], false, |payload| match payload {
-        3 => Verdict::Failed {
-            payload,
-            after: Some(BEYOND_MAX_BACKOFF),
-        },
+        3 => Verdict::failed(payload, Some(BEYOND_MAX_BACKOFF)),
         _ => Verdict::DeadLetter { payload },
     });
     assert_eq!(

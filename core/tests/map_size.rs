@@ -124,10 +124,7 @@ fn fail_stuck_key_only(fixture: &mut Fixture, stuck: impl Fn(i64) -> bool) {
     for offsets in by_worker.into_values() {
         fixture.report(0, &offsets, false, |offset| {
             if stuck(offset as i64) {
-                Verdict::Failed {
-                    payload: offset,
-                    after: Some(std::time::Duration::from_secs(3_600)),
-                }
+                Verdict::failed(offset, Some(std::time::Duration::from_secs(3_600)))
             } else {
                 Verdict::Done
             }

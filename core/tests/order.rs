@@ -67,9 +67,8 @@ fn handler_delay_overrides_policy() {
     let mut fixture = Fixture::new(pinned(1));
     fixture.arrive(&[(0, "a")]);
     let own = RETRY_DELAY * 3;
-    fixture.report(0, &[0], false, |payload| Verdict::Failed {
-        payload,
-        after: Some(own),
+    fixture.report(0, &[0], false, |payload| {
+        Verdict::failed(payload, Some(own))
     });
     fixture.advance_clock(RETRY_DELAY * 2);
     assert!(fixture.running().is_empty());

@@ -296,10 +296,7 @@ fn outputs_behind_failure_are_held_back() {
     fixture.arrive(&[(1, "a"), (2, "a"), (3, "b")]);
     fixture.done(&[0]);
     fixture.report(0, &[1, 2, 3], false, |payload| match payload {
-        1 => Verdict::Failed {
-            payload,
-            after: None,
-        },
+        1 => Verdict::failed(payload, None),
         _ => Verdict::Outputs {
             payload,
             update: None,
@@ -363,10 +360,7 @@ fn outputs_are_held_back_during_revoke() {
     fixture.done(&[0]);
     fixture.with(|core, _| core.revoking(SLOT));
     fixture.report(0, &[1, 2], false, |payload| match payload {
-        1 => Verdict::Failed {
-            payload,
-            after: None,
-        },
+        1 => Verdict::failed(payload, None),
         _ => Verdict::Outputs {
             payload,
             update: None,
@@ -408,10 +402,7 @@ fn succeed_behind(
 
 #[test]
 fn successes_behind_a_retry_rerun() {
-    let fail = |payload| Verdict::Failed {
-        payload,
-        after: Some(RETRY_DELAY),
-    };
+    let fail = |payload| Verdict::failed(payload, Some(RETRY_DELAY));
     let mut fixture = succeed_behind(fail, Exhausted::Hold, false);
     assert_eq!(fixture.core.counters().completed, 2);
     fixture.advance_clock(RETRY_DELAY);

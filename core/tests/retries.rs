@@ -91,9 +91,8 @@ fn jitter_spreads_and_only_shortens_delays() {
 fn attempt_with_handler_delay_counts() {
     let mut fixture = with_policy(pool(1), policy(2, Exhausted::Skip));
     fixture.arrive(&[(0, "a")]);
-    fixture.report(0, &[0], false, |payload| keyway_core::Verdict::Failed {
-        payload,
-        after: Some(5 * SECOND),
+    fixture.report(0, &[0], false, |payload| {
+        keyway_core::Verdict::failed(payload, Some(5 * SECOND))
     });
     assert_eq!(fixture.core.next_deadline(), fixture.now.after(5 * SECOND));
     fixture.advance_clock(5 * SECOND);
@@ -111,10 +110,7 @@ fn exhausted_record_is_skipped() {
         if fixture.running() == [0, 1] {
             // Both records are at one worker, so the record behind the failure is returned unstarted.
             fixture.report(0, &[0, 1], false, |payload| match payload {
-                0 => keyway_core::Verdict::Failed {
-                    payload,
-                    after: None,
-                },
+                0 => keyway_core::Verdict::failed(payload, None),
                 _ => keyway_core::Verdict::Returned { payload },
             });
         } else {
@@ -124,10 +120,7 @@ fn exhausted_record_is_skipped() {
         assert_eq!(fixture.attempt(0), 2);
         if fixture.running() == [0, 1] {
             fixture.report(0, &[0, 1], false, |payload| match payload {
-                0 => keyway_core::Verdict::Failed {
-                    payload,
-                    after: None,
-                },
+                0 => keyway_core::Verdict::failed(payload, None),
                 _ => keyway_core::Verdict::Returned { payload },
             });
         } else {

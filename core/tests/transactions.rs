@@ -204,7 +204,7 @@ fn rollback_keeps_a_later_backoff() {
             let mut fixture = fixture(config);
             reject_beside_later_record(&mut fixture, is_rejected_first, |payload| {
                 let after = Some(backoff);
-                Verdict::Failed { payload, after }
+                Verdict::failed(payload, after)
             });
             fixture.advance_clock(backoff - RETRY_DELAY);
             assert_eq!(fixture.running(), []);

@@ -1,50 +1,9 @@
-//! What workers report: the result of each task, and the cause of each failure.
+//! What workers report: the result of each task, and what it says about the dependency.
 
 use std::time::Duration;
 
 use super::ids::{RouteId, WorkerIndex};
-use super::work::{TaskRef, Verdict};
-
-/// What the handler knows about a [`Verdict::Failed`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum FailureCause {
-    /// Nothing.
-    #[default]
-    Unknown,
-    /// The dependency may be down.
-    Symptom(Symptom),
-    /// Nothing is wrong with the record.
-    Pushback(Pushback),
-    /// The call has failed during a stop or a revoke, but its handler has not seen the cancellation. Only with
-    /// [strict attempts](super::RouteSettings::is_strict) is that more than a postponement.
-    Interrupted(Option<Symptom>),
-}
-
-/// Why a record runs again although nothing is wrong with it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pushback {
-    /// The dependency rejected the call because of its load.
-    Overloaded,
-    /// The handler wants the record later.
-    Postponed,
-    /// The handler's database transaction has conflicted with another. It is scheduled like a postponement.
-    Conflict,
-    /// Something that the handler needs is down. The record is late, so it counts as time lag.
-    Unavailable,
-}
-
-/// A sign that a call has failed because its dependency is down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Symptom {
-    /// The request was never sent, since there was no connection.
-    NotSent,
-    /// The connection was closed before the response.
-    CutOff,
-    /// A proxy has responded in its place.
-    Gateway,
-    /// A 503 without `Retry-After`, which may also mean overload.
-    Bare503,
-}
+use super::work::{Pushback, TaskRef, Verdict};
 
 /// A task with its result.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,19 +12,13 @@ pub struct TaskResult<P> {
     pub at: TaskRef,
     /// The task's result.
     pub verdict: Verdict<P>,
-    /// It is ignored unless the result is [`Verdict::Failed`].
-    pub cause: FailureCause,
 }
 
 impl<P> TaskResult<P> {
-    /// Returns a result without a known cause.
+    /// Pairs a task with its result.
     #[inline]
     pub fn new(at: TaskRef, verdict: Verdict<P>) -> Self {
-        Self {
-            at,
-            verdict,
-            cause: FailureCause::Unknown,
-        }
+        Self { at, verdict }
     }
 }
 

@@ -103,6 +103,8 @@ pub enum Verdict<P> {
         payload: P,
         /// The delay that the handler chose; with `None` the route's retry policy decides.
         after: Option<Duration>,
+        /// What the handler knows about the failure.
+        cause: FailureCause,
     },
     /// The attempt failed, and the handler wants no retry. The route's retry policy acts as after a last attempt.
     GiveUp {
@@ -130,6 +132,16 @@ pub enum Verdict<P> {
 }
 
 impl<P> Verdict<P> {
+    /// Returns a failure without a known cause.
+    pub fn failed(payload: P, after: Option<Duration>) -> Self {
+        let cause = FailureCause::Unknown;
+        Self::Failed {
+            payload,
+            after,
+            cause,
+        }
+    }
+
     /// Returns true if the handler has processed the record.
     #[inline]
     pub(crate) fn is_success(&self) -> bool {
@@ -153,6 +165,47 @@ impl<P> Verdict<P> {
             | Verdict::Returned { .. } => true,
         }
     }
+}
+
+/// What the handler knows about a [`Verdict::Failed`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FailureCause {
+    /// Nothing.
+    #[default]
+    Unknown,
+    /// The dependency may be down.
+    Symptom(Symptom),
+    /// Nothing is wrong with the record.
+    Pushback(Pushback),
+    /// The call has failed during a stop or a revoke, but its handler has not seen the cancellation. Only with
+    /// [strict attempts](super::RouteSettings::is_strict) is that more than a postponement.
+    Interrupted(Option<Symptom>),
+}
+
+/// Why a record runs again although nothing is wrong with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pushback {
+    /// The dependency rejected the call because of its load.
+    Overloaded,
+    /// The handler wants the record later.
+    Postponed,
+    /// The handler's database transaction has conflicted with another. It is scheduled like a postponement.
+    Conflict,
+    /// Something that the handler needs is down. The record is late, so it counts as time lag.
+    Unavailable,
+}
+
+/// A sign that a call has failed because its dependency is down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Symptom {
+    /// The request was never sent, since there was no connection.
+    NotSent,
+    /// The connection was closed before the response.
+    CutOff,
+    /// A proxy has responded in its place.
+    Gateway,
+    /// A 503 without `Retry-After`, which may also mean overload.
+    Bare503,
 }
 
 /// The duration above which an attempt counts as slow, since it delays the records queued behind it. It is also the max

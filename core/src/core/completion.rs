@@ -310,7 +310,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         batch: Option<EndedBatch>,
         now: Timestamp,
     ) {
-        let TaskResult { at, verdict, .. } = result;
+        let TaskResult { at, verdict } = result;
         self.buffers.take_back(1);
         self.lanes.get_mut(at.lane).in_flight -= 1;
         if matches!(verdict, Verdict::Returned { .. }) {
@@ -380,7 +380,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             {
                 self.rerun(at, payload, now);
             }
-            Verdict::Failed { payload, after } => {
+            Verdict::Failed { payload, after, .. } => {
                 self.end_failed_rerun(&at);
                 let of_outputs = || {
                     self.lanes

@@ -158,16 +158,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             match stage {
                 Stage::Rejected(payload) if is_first => {
-                    self.apply_handler_result(
-                        at,
-                        Verdict::Failed {
-                            payload,
-                            after: None,
-                        },
-                        None,
-                        None,
-                        now,
-                    );
+                    self.apply_handler_result(at, Verdict::failed(payload, None), None, None, now);
                 }
                 Stage::Done { .. } if mutated(Mutant::SuccessorsNotRewound) => {
                     self.complete(&[at], now);

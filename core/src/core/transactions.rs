@@ -273,8 +273,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             Carried::Nothing => self.complete_or_stage(at, staged.update, now),
             Carried::Outputs(payload) if staged.refused => {
                 self.stats.counters.sends_failed += 1;
-                let after = None;
-                let verdict = Verdict::Failed { payload, after };
+                let verdict = Verdict::failed(payload, None);
                 self.apply_handler_result(at, verdict, None, None, now);
             }
             Carried::Outputs(payload) => {

@@ -160,10 +160,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             if mutated(Mutant::FailedSendForgotten) {
                 self.complete(&[at], now);
             } else {
-                let verdict = Verdict::Failed {
-                    payload,
-                    after: None,
-                };
+                let verdict = Verdict::failed(payload, None);
                 self.apply_handler_result(at, verdict, None, None, now);
             }
         }

@@ -469,8 +469,8 @@ impl<'s> Member<'s> {
                     verdict: Verdict::Failed {
                         payload,
                         after: None,
+                        cause: FailureCause::Pushback(Pushback::Overloaded),
                     },
-                    cause: FailureCause::Pushback(Pushback::Overloaded),
                 }
             } else {
                 TaskResult::new(at, Verdict::Done)

@@ -140,7 +140,7 @@ impl<G: Gate<u64>> Fixture<G> {
         let failed = failed.map(|offset| {
             let Task { at, payload } = take(offset);
             let after = None;
-            let verdict = Verdict::Failed { payload, after };
+            let verdict = Verdict::failed(payload, after);
             TaskResult::new(at, verdict)
         });
         let report = WorkerReport {
@@ -184,10 +184,7 @@ impl<G: Gate<u64>> Fixture<G> {
     }
 
     pub(crate) fn fail(&mut self, offsets: &[i64]) {
-        self.report(0, offsets, false, |payload| Verdict::Failed {
-            payload,
-            after: None,
-        });
+        self.report(0, offsets, false, |payload| Verdict::failed(payload, None));
     }
 
     /// Reports that the call of a record of slot 0 was rejected as overloaded.
@@ -197,11 +194,15 @@ impl<G: Gate<u64>> Fixture<G> {
             .remove(&(0, offset))
             .expect("the record is at a worker");
         let (after, cause) = (None, FailureCause::Pushback(Pushback::Overloaded));
-        let verdict = Verdict::Failed { payload, after };
+        let verdict = Verdict::Failed {
+            payload,
+            after,
+            cause,
+        };
         let report = WorkerReport {
             route: RouteId(0),
             worker,
-            finished: vec![TaskResult { at, verdict, cause }],
+            finished: vec![TaskResult { at, verdict }],
             busy: self.attempt_duration,
             slow: 0,
             batch_failed: false,
@@ -211,10 +212,7 @@ impl<G: Gate<u64>> Fixture<G> {
     }
 
     pub(crate) fn fail_batch(&mut self, offsets: &[i64]) {
-        self.report(0, offsets, true, |payload| Verdict::Failed {
-            payload,
-            after: None,
-        });
+        self.report(0, offsets, true, |payload| Verdict::failed(payload, None));
     }
 
     pub(crate) fn return_unstarted(&mut self, offsets: &[i64]) {

@@ -218,13 +218,17 @@ impl AttemptResult {
             Outcome::Postpone(_) => FailureCause::Pushback(Pushback::Postponed),
             _ => FailureCause::Unknown,
         };
-        let verdict = self.into_verdict(payload, shared);
-        TaskResult { at, verdict, cause }
+        TaskResult::new(at, self.into_verdict(payload, cause, shared))
     }
 
     /// Converts this into a `Verdict` for the core. The payload of a finished record is dropped here, on the worker
     /// thread.
-    fn into_verdict(self, payload: Message, shared: &Shared) -> Verdict<Message> {
+    fn into_verdict(
+        self,
+        payload: Message,
+        cause: FailureCause,
+        shared: &Shared,
+    ) -> Verdict<Message> {
         match self.outcome {
             Outcome::Done => done_verdict(payload, None, shared),
             Outcome::DoneWith(update) => done_verdict(payload, Some(update), shared),
@@ -249,8 +253,8 @@ impl AttemptResult {
                 bytes: 1,
             },
             Outcome::NotTaken => Verdict::Returned { payload },
-            Outcome::Postpone(delay) => retry_verdict(payload, Some(delay)),
-            Outcome::Failed(failure) => failure_verdict(payload, &failure, shared),
+            Outcome::Postpone(delay) => retry_verdict(payload, Some(delay), cause),
+            Outcome::Failed(failure) => failure_verdict(payload, &failure, cause, shared),
         }
     }
 }
@@ -318,17 +322,23 @@ fn cause_of(failure: &Failure) -> FailureCause {
     }
 }
 
-fn failure_verdict(payload: Message, failure: &Failure, shared: &Shared) -> Verdict<Message> {
+fn failure_verdict(
+    payload: Message,
+    failure: &Failure,
+    cause: FailureCause,
+    shared: &Shared,
+) -> Verdict<Message> {
     let reason = failure.reason();
     match failure.action() {
         Action::Retry(after) | Action::Overloaded(after) => {
-            retry_verdict(payload.with_reason(reason, shared), after)
+            retry_verdict(payload.with_reason(reason, shared), after, cause)
         }
         Action::Unavailable => retry_verdict(
             payload.with_failure(reason.as_str(), ErrorKind::Failed, shared),
             Some(UNAVAILABLE_BACKOFF),
+            cause,
         ),
-        Action::Conflict { .. } => retry_verdict(payload, Some(CONFLICT_DELAY)),
+        Action::Conflict { .. } => retry_verdict(payload, Some(CONFLICT_DELAY), cause),
         Action::GiveUp => Verdict::GiveUp {
             payload: payload.with_reason(reason, shared),
         },
@@ -342,10 +352,18 @@ fn failure_verdict(payload: Message, failure: &Failure, shared: &Shared) -> Verd
     }
 }
 
-fn retry_verdict(payload: Message, after: Option<Duration>) -> Verdict<Message> {
+fn retry_verdict(
+    payload: Message,
+    after: Option<Duration>,
+    cause: FailureCause,
+) -> Verdict<Message> {
     // An infinite delay would put the record on hold, which the handler did not request.
     let after = after.map(|after| after.min(MAX_DURATION));
-    Verdict::Failed { payload, after }
+    Verdict::Failed {
+        payload,
+        after,
+        cause,
+    }
 }
 
 /// Returns the `Verdict` for a record that is done once these outputs are sent.

@@ -112,8 +112,11 @@ pub(super) fn batch_results(
             .then(|| attempt.cause_when_cancelled(is_free));
         let mut result;
         (result, shared) = retained.finish(attempt, observer, shared);
-        if let Some(cause) = cause {
-            (result.cause, failed) = (cause, false);
+        if let Some(cancelled) = cause {
+            failed = false;
+            if let Verdict::Failed { cause, .. } = &mut result.verdict {
+                *cause = cancelled;
+            }
         }
         result.verdict = match (result.verdict, kept) {
             (Verdict::Done, Some(payload)) => rerunnable_verdict(payload, None),

@@ -414,7 +414,7 @@ mod tests {
 
     fn failed_result(at: TaskRef, payload: Message) -> TaskResult<Message> {
         let after = None;
-        let verdict = Verdict::Failed { payload, after };
+        let verdict = Verdict::failed(payload, after);
         TaskResult::new(at, verdict)
     }
 

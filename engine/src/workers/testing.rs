@@ -267,8 +267,10 @@ pub(super) fn describe_result(finished: &TaskResult<Message>) -> String {
         Verdict::Done | Verdict::DoneWith(_) => format!("{offset} done"),
         Verdict::Skipped => format!("{offset} skipped"),
         Verdict::Failed {
-            after: Some(after), ..
-        } if finished.cause == FailureCause::Pushback(Pushback::Unavailable) => {
+            after: Some(after),
+            cause: FailureCause::Pushback(Pushback::Unavailable),
+            ..
+        } => {
             format!("{offset} unavailable for {after:?}")
         }
         Verdict::Failed { after: None, .. } => format!("{offset} failed"),

@@ -63,9 +63,11 @@ impl Conflicts {
         for result in &report.finished {
             let at = &result.at;
             match &result.verdict {
-                Verdict::Failed { payload, .. }
-                    if result.cause == FailureCause::Pushback(Pushback::Conflict) =>
-                {
+                Verdict::Failed {
+                    payload,
+                    cause: FailureCause::Pushback(Pushback::Conflict),
+                    ..
+                } => {
                     // In a batch, a key's later records conflict with its first.
                     if lanes.insert(at.lane) && !cx.shared.is_assignment_over(at.slot, at.epoch) {
                         self.on_conflict(

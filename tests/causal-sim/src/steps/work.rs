@@ -75,18 +75,12 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
     let Task { at, payload } = task;
     let verdict = if world.poison == Some(payload.record) {
         world.coverage.hit(Event::PoisonFailed);
-        Verdict::Failed {
-            payload,
-            after: None,
-        }
+        Verdict::failed(payload, None)
     } else if world.faults_stopped {
         Verdict::Done
     } else if world.rng.chance(rates.fails) {
         world.coverage.hit(Event::Failed);
-        Verdict::Failed {
-            payload,
-            after: None,
-        }
+        Verdict::failed(payload, None)
     } else if world.rng.chance(rates.outputs) && world.records.len() < MAX_RECORDS {
         let (update, bytes) = (None, 1);
         if world.scenario.core.commit.transactional {

@@ -439,10 +439,7 @@ impl Bench {
     }
 
     pub(crate) fn fail(&mut self, slot: u32, offset: i64) {
-        self.report_result(slot, offset, |payload| Verdict::Failed {
-            payload,
-            after: None,
-        });
+        self.report_result(slot, offset, |payload| Verdict::failed(payload, None));
     }
 
     /// Finishes a record with one output, which is sent but not acknowledged.

@@ -217,7 +217,7 @@ impl World {
         payload: Record,
         is_rejected: bool,
         batch_failed: bool,
-    ) -> (Verdict<Record>, FailureCause) {
+    ) -> Verdict<Record> {
         let symptoms = [
             Symptom::NotSent,
             Symptom::CutOff,
@@ -227,9 +227,13 @@ impl World {
                 .overload
                 .map_or(Symptom::Gateway, |_| Symptom::Bare503),
         ];
-        let failed = |after| Verdict::Failed { payload, after };
+        let failed = |after, cause| Verdict::Failed {
+            payload,
+            after,
+            cause,
+        };
         if batch_failed {
-            return (failed(None), FailureCause::Unknown);
+            return failed(None, FailureCause::Unknown);
         }
         let cause = if self.has_faults && self.rng.chance(300) {
             FailureCause::Symptom(self.rng.pick(&symptoms))
@@ -237,8 +241,11 @@ impl World {
             FailureCause::Unknown
         };
         match self.pushback(is_rejected) {
-            Some((pushback, after)) => (failed(after), FailureCause::Pushback(pushback)),
-            None => (self.verdict(payload), cause),
+            Some((pushback, after)) => failed(after, FailureCause::Pushback(pushback)),
+            None => match self.verdict(payload) {
+                Verdict::Failed { after, .. } => failed(after, cause),
+                verdict => verdict,
+            },
         }
     }
 
@@ -258,10 +265,7 @@ impl World {
             }
         };
         if self.fails_in_handler(&payload) {
-            return Verdict::Failed {
-                payload,
-                after: None,
-            };
+            return Verdict::failed(payload, None);
         }
         // So that holds meet the rejected outputs of earlier records.
         let is_rolled_back = payload.is_in(&self.bad);
@@ -273,10 +277,7 @@ impl World {
                 0 => Verdict::GiveUp { payload },
                 1 => Verdict::DeadLetter { payload },
                 2 => without_outputs(Verdict::Skipped),
-                _ => Verdict::Failed {
-                    payload,
-                    after: self.rng.chance(500).then_some(Duration::ZERO),
-                },
+                _ => Verdict::failed(payload, self.rng.chance(500).then_some(Duration::ZERO)),
             };
         }
         match payload.has_outputs {
@@ -320,8 +321,7 @@ impl World {
             .batch
             .then(|| !is_rejected && self.fails_batch(&call.tasks));
         for Task { at, payload } in call.tasks {
-            let (mut verdict, cause) =
-                self.result(payload, is_rejected, batch_failed == Some(true));
+            let mut verdict = self.result(payload, is_rejected, batch_failed == Some(true));
             let closes_lane =
                 |its: &TaskResult<_>| its.at.lane == at.lane && its.verdict.closes_lane();
             // With transactions, some records give up their payload, as skipped ones do, and stay staged behind a rollback.
@@ -359,7 +359,7 @@ impl World {
                 let is_pipelined = matches!(verdict, Verdict::Staged { bytes: 1.., .. });
                 judge.handle(&payload, is_current, !is_transactional && !is_pipelined);
             }
-            results.push(TaskResult { at, verdict, cause });
+            results.push(TaskResult { at, verdict });
         }
         let mut took = Duration::from_micros(self.rng.pick(&[5, 5, 200]));
         if self.scenario.has_slow_calls {
@@ -393,7 +393,7 @@ impl World {
     }
 
     fn deliver(&mut self, report: WorkerReport<Record>) {
-        for TaskResult { at, verdict, .. } in &report.finished {
+        for TaskResult { at, verdict } in &report.finished {
             if !matches!(verdict, Verdict::Returned { .. }) && self.is_current(at) {
                 self.note_return(at);
             }

@@ -303,7 +303,7 @@ fn result(
             bytes,
         },
         Outcome::Skipped => Verdict::Skipped,
-        Outcome::Failed(after) => Verdict::Failed { payload, after },
+        Outcome::Failed(after) => Verdict::failed(payload, after),
         Outcome::GiveUp => Verdict::GiveUp { payload },
         Outcome::DeadLetter => Verdict::DeadLetter { payload },
         Outcome::Stop => Verdict::Stop {
