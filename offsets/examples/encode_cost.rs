@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use keyway_offsets::text::Alphabet;
 use keyway_offsets::{
-    DEFAULT_MAX_WINDOW, HoleMap, Offset, OffsetRange, Tracker, decode, encode, encode_compact,
-    plain_text_len,
+    DEFAULT_MAX_WINDOW, HoleMap, Offset, OffsetRange, Tracker, decode_payload, encode,
+    encode_compact, plain_text_len,
 };
 
 /// A benchmark case: a hole map and its name.
@@ -44,22 +44,15 @@ fn main() {
             encoded.encoding.name(),
             encoded.text.len(),
             format_micros(median_time(|| encode(black_box(&map)).text.len())),
-            format_micros(median_time(|| decode(
-                map.base(),
-                black_box(text),
-                DEFAULT_MAX_WINDOW
-            )
-            .is_ok())),
+            format_micros(median_time(|| decodes(map.base(), black_box(text)))),
             format_micros(median_time(|| Tracker::restore(black_box(&map)).span())),
             format_micros(median_time(|| black_box(&tracker).snapshot().span())),
             compact.chars().count(),
             format_micros(median_time(|| compact_text(black_box(&map)).len())),
-            format_micros(median_time(|| decode(
+            format_micros(median_time(|| decodes(
                 map.base(),
-                black_box(compact.as_bytes()),
-                DEFAULT_MAX_WINDOW
-            )
-            .is_ok())),
+                black_box(compact.as_bytes())
+            ))),
         );
         black_box(plain_text_len(&map));
     }
@@ -159,4 +152,11 @@ fn median_time<T>(mut work: impl FnMut() -> T) -> Duration {
 
 fn format_micros(time: Duration) -> String {
     format!("{:.1} us", time.as_nanos() as f64 / 1000.0)
+}
+
+fn decodes(committed: Offset, text: &[u8]) -> bool {
+    let alphabet = Alphabet::of(text);
+    alphabet.read(text).is_ok_and(|payload| {
+        decode_payload(alphabet, None, committed, &payload, DEFAULT_MAX_WINDOW).is_ok()
+    })
 }

@@ -14,8 +14,8 @@ pub mod text;
 mod tracker;
 
 pub use codec::{
-    Bound, Decoded, Encoded, Encoding, Partition, Payload, decode, decode_part, decode_payload,
-    decode_progress, encode, encode_compact, encode_payload, encode_progress, plain_text_len,
+    Bound, Decoded, Encoded, Encoding, Partition, Payload, decode_payload, encode, encode_compact,
+    encode_payload, encode_progress, plain_text_len,
 };
 pub use error::{
     DecodeError, InvalidMap, InvalidRatio, NotCanonical, TextFault, TrailingData, ZstdFault,

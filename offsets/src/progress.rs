@@ -116,15 +116,6 @@ impl Progress {
         }
     }
 
-    /// Like [`Progress::clipped`], without a copy of a map that may have a million holes.
-    pub(crate) fn into_clipped(self) -> HoleMap {
-        if self.keys.is_empty() {
-            self.map
-        } else {
-            self.clipped()
-        }
-    }
-
     /// Returns the progress after everything below `offset` was deleted from the log.
     #[must_use]
     pub fn clip_below(&self, offset: Offset) -> Self {

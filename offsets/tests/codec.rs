@@ -1,11 +1,9 @@
 //! Tests encoding and decoding of Java's formats, rule by rule.
 
-use keyway_offsets::{
-    Encoding, HoleMap, Limits, Offset, ThresholdRatio, decode, encode, plain_text_len,
-};
+use keyway_offsets::{Encoding, HoleMap, Limits, Offset, ThresholdRatio, encode, plain_text_len};
 
 use crate::common::{
-    WINDOW, bytes_of, decode_hex, map, map_of_runs, offset, range, text_of, zstd_frame,
+    WINDOW, bytes_of, decode, decode_hex, map, map_of_runs, offset, range, text_of, zstd_frame,
 };
 
 #[test]

@@ -3,13 +3,13 @@
 
 use keyway_offsets::text::Alphabet;
 use keyway_offsets::{
-    Bound, DecodeError, Decoded, Encoding, HoleMap, Offset, Partition, TextFault, decode,
-    decode_part, encode_compact,
+    Bound, DecodeError, Decoded, Encoding, HoleMap, Offset, Partition, TextFault, decode_payload,
+    encode_compact,
 };
 use proptest::prelude::*;
 use serde::Deserialize;
 
-use crate::common::{PATTERNS, Random, WINDOW, map, map_of_runs, offset, pattern};
+use crate::common::{PATTERNS, Random, WINDOW, decode, map, map_of_runs, offset, pattern};
 use crate::properties::maps;
 
 const PARTITION_WITHOUT_ID: Partition<'_> = Partition {
@@ -28,7 +28,7 @@ fn read(
     committed: Offset,
     payload: &[u8],
 ) -> Result<Decoded, DecodeError> {
-    decode_part(Alphabet::Dense, partition, committed, payload, u64::MAX)
+    decode_payload(Alphabet::Dense, partition, committed, payload, u64::MAX)
 }
 
 fn name(result: Result<Decoded, DecodeError>) -> &'static str {
@@ -54,7 +54,7 @@ proptest! {
     #[test]
     fn decoded_bytes_reencode_identically(coded in proptest::collection::vec(any::<u8>(), 0..40)) {
         let payload = [&[0xC1, 0, 0, 0, 0], &coded[..]].concat();
-        if let Ok(decoded) = decode_part(Alphabet::Dense, None, offset(7), &payload, 1 << 20) {
+        if let Ok(decoded) = decode_payload(Alphabet::Dense, None, offset(7), &payload, 1 << 20) {
             prop_assert_eq!(&encode_compact(&decoded.map, Some(&PARTITION_WITHOUT_ID)).bytes[5..], &coded);
         }
     }
@@ -178,7 +178,7 @@ fn span_and_hole_limits_are_enforced() {
     let alternating = |holes| map_of_runs(0, &[1, 1].repeat(holes));
     let max = encode_compact(&alternating(1 << 20), None).bytes;
     assert!(max.len() < 30, "{}", max.len());
-    let at = |window| decode_part(Alphabet::Dense, None, offset(0), &max, window);
+    let at = |window| decode_payload(Alphabet::Dense, None, offset(0), &max, window);
     assert_eq!(at(1 << 21).unwrap().map.holes().len(), 1 << 20);
     assert_eq!(
         at((1 << 21) - 1),

@@ -2,10 +2,12 @@
 
 use keyway_offsets::{
     DecodeError, HoleMap, InvalidMap, NotCanonical, Offset, OffsetRange, TextFault, TrailingData,
-    ZstdFault, decode,
+    ZstdFault,
 };
 
-use crate::common::{WINDOW, decode_hex, map, map_of_runs, offset, range, text_of, zstd_frame};
+use crate::common::{
+    WINDOW, decode, decode_hex, map, map_of_runs, offset, range, text_of, zstd_frame,
+};
 
 fn decode_error(digits: &str) -> DecodeError {
     decode_hex(digits).unwrap_err()

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use keyway_offsets::text::Alphabet;
 use keyway_offsets::{
-    DecodeError, Encoding, HoleMap, KeyOffset, KeySelector, Offset, Partition, Progress, Received,
-    Tracker, decode, decode_progress, encode_progress,
+    DecodeError, Decoded, Encoding, HoleMap, KeyOffset, KeySelector, Offset, Partition, Progress,
+    Received, Tracker, decode_payload, encode_progress,
 };
 
-use crate::common::{Random, WINDOW, map, offset, range};
+use crate::common::{Random, WINDOW, decode, map, offset, range};
 use crate::mutations::{corrupt, env_or};
 
 const PARTITION: Partition<'_> = Partition {
@@ -35,7 +35,7 @@ fn tenant_lanes(tenant: KeySelector, lanes: u16) -> KeySelector {
 }
 
 fn read(committed: Offset, bytes: &[u8]) -> Result<Progress, DecodeError> {
-    decode_progress(Alphabet::Dense, None, committed, bytes, WINDOW).map(|(progress, _)| progress)
+    decode_payload(Alphabet::Dense, None, committed, bytes, WINDOW).map(Decoded::into_progress)
 }
 
 /// Decodes a body under D1 without a partition, which skips the checksum.
@@ -247,7 +247,7 @@ fn moved_text_fails_the_checksum() {
         number: 4,
         ..PARTITION
     };
-    let decoded = decode_progress(Alphabet::Dense, Some(&other), offset(100), &bytes, WINDOW);
+    let decoded = decode_payload(Alphabet::Dense, Some(&other), offset(100), &bytes, WINDOW);
     assert_eq!(decoded.unwrap_err().name(), "bad_check");
 }
 

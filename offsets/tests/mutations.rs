@@ -6,11 +6,9 @@
 use std::collections::BTreeMap;
 
 use keyway_offsets::text::Alphabet;
-use keyway_offsets::{
-    DecodeError, Decoded, Encoding, Offset, Partition, decode, encode, encode_compact,
-};
+use keyway_offsets::{DecodeError, Decoded, Encoding, Offset, Partition, encode, encode_compact};
 
-use crate::common::{PATTERNS, Random, map_of_runs, offset, pattern, text_of, zstd_frame};
+use crate::common::{PATTERNS, Random, decode, map_of_runs, offset, pattern, text_of, zstd_frame};
 
 const DEFAULT_INPUTS: u64 = 200_000;
 const WINDOW: u64 = 1 << 20;

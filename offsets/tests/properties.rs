@@ -1,9 +1,9 @@
 //! Property tests for hole maps.
 
-use keyway_offsets::{HoleMap, Offset, OffsetRange, decode, encode, plain_text_len};
+use keyway_offsets::{HoleMap, Offset, OffsetRange, encode, plain_text_len};
 use proptest::prelude::*;
 
-use crate::common::{Random, map_of_runs, offset};
+use crate::common::{Random, decode, map_of_runs, offset};
 
 /// Returns maps whose runs are short, regular or as long as possible.
 pub(crate) fn maps() -> impl Strategy<Value = HoleMap> {

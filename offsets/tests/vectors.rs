@@ -1,9 +1,9 @@
 //! Test vectors from Java's Parallel Consumer 0.5.3.3: the texts that it wrote, and the maps that it decodes from them.
 
-use keyway_offsets::{decode, encode};
+use keyway_offsets::encode;
 use serde::Deserialize;
 
-use crate::common::{WINDOW, map, offset};
+use crate::common::{WINDOW, decode, map, offset};
 
 /// The tolerance for another build of zstd, which may choose other matches.
 const ZSTD_SLACK_CHARS: usize = 8;

@@ -11,7 +11,7 @@ use keyway_offsets::{Bound, HoleMap, Limits, Offset, OffsetRange, Partition, Pro
 use thiserror::Error;
 
 use crate::commit_text::{CommitMap, Offer};
-use crate::metadata::{Metadata, MetadataError, TextFormat, bound_of, read_checked, read_progress};
+use crate::metadata::{Metadata, MetadataError, TextFormat, bound_of};
 use crate::rider::{Rider, RiderBytes};
 
 /// A commit after more of its records were marked complete.
@@ -35,12 +35,6 @@ pub enum NotCompleted {
     /// The text can't be decoded, so it is unknown which records are already complete.
     #[error("the offset metadata can't be read: {0}")]
     Unreadable(#[from] MetadataError),
-    /// The map's checksum covers its partition, which [`with_complete`] does not know. Use [`with_complete_for`].
-    #[error("the map is bound to its {bound}, and the partition is not known")]
-    PartitionUnknown {
-        /// The fields that the checksum covers.
-        bound: Bound,
-    },
     /// A record is so far above the committed offset that readers would reject the map.
     #[error(
         "the new map would span {span} offsets, and readers accept at most {window}: wait until the committed \
@@ -65,30 +59,15 @@ pub enum NotCompleted {
     },
 }
 
-/// Completes the offsets of `range` in the metadata string `text`, which was committed with the offset `committed`.
+/// Completes the offsets of `range` in the metadata string `text`, which was committed with the offset `committed`
+/// for `partition`.
 /// Other offsets stay as they are, and so does a rider or its marker. A deferred key's records complete only in order, so
 /// they stay incomplete if its key offset is below the range.
 ///
-/// The metadata keeps its format, and a compact map's checksum is recomputed for the new committed offset. Empty
+/// The metadata keeps its format, and a compact map's checksum is recomputed for the new committed offset. It covers
+/// the partition only if the old one did. Empty
 /// metadata has no format, so Java's format is used; to get the compact format, pass the returned map to
 /// [`CommitMap::in_format`].
-///
-/// # Errors
-/// If the text can't be decoded, if its map is bound to a partition, or if the map and rider no longer fit.
-pub fn with_complete(
-    committed: Offset,
-    text: &[u8],
-    range: OffsetRange,
-    limits: &Limits,
-) -> Result<WithComplete, NotCompleted> {
-    match bound_of(text) {
-        None | Some(Bound::Offset) => complete_range(None, committed, text, range, limits),
-        Some(bound) => Err(NotCompleted::PartitionUnknown { bound }),
-    }
-}
-
-/// Completes offsets like [`with_complete`], in metadata that was committed for `partition`. The new map's checksum
-/// covers the partition only if the old checksum did.
 ///
 /// # Errors
 /// If the text can't be decoded, if its map belongs to another partition or offset, or if the map and rider no longer
@@ -100,20 +79,9 @@ pub fn with_complete_for(
     range: OffsetRange,
     limits: &Limits,
 ) -> Result<WithComplete, NotCompleted> {
-    complete_range(Some(partition), committed, text, range, limits)
-}
-
-fn complete_range(
-    partition: Option<&Partition<'_>>,
-    committed: Offset,
-    text: &[u8],
-    range: OffsetRange,
-    limits: &Limits,
-) -> Result<WithComplete, NotCompleted> {
-    let read = |at, text| read_checked(partition, at, text, limits.max_window);
-    let progress_of = |at, text| read_progress(partition, at, text, limits.max_window);
-    let Metadata { rider, format, .. } = read(committed, text);
-    let before = progress_of(committed, text)?;
+    let read = |at, text| Metadata::decode(Some(partition), at, text, limits.max_window);
+    let Metadata { map, rider, format } = read(committed, text);
+    let before = map?.into_progress();
     let after = before.with_complete(range);
     let map = after.map();
     if map.span() > limits.max_window {
@@ -131,17 +99,15 @@ fn complete_range(
     let commit = match format {
         TextFormat::Dense => {
             let binds_partition = bound_of(text).is_some_and(|bound| bound != Bound::Offset);
-            CommitMap::dense(&after, limits, partition.filter(|_| binds_partition))
+            CommitMap::dense(&after, limits, binds_partition.then_some(partition))
         }
         TextFormat::Empty | TextFormat::Base64 => CommitMap::new(map, limits),
     };
     let chars = commit.inner_chars();
     let text = commit.with(&offer).text;
     // Decoding the new text shows whether anything was omitted.
-    let (committed, written) = (after.committed(), text.as_bytes());
-    if read(committed, written).rider != rider
-        || progress_of(committed, written).as_ref() != Ok(&after)
-    {
+    let written = read(after.committed(), text.as_bytes());
+    if written.rider != rider || written.into_progress().as_ref() != Ok(&after) {
         let cap = limits.cap_chars;
         return Err(NotCompleted::TooLong { chars, cap });
     }

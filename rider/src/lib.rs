@@ -22,14 +22,11 @@ pub mod varint;
 pub use commit_text::{
     CommitMap, CommitText, Offer, Rung, guaranteed_bytes, most_bytes, rider_chars,
 };
-pub use complete::{NotCompleted, WithComplete, with_complete, with_complete_for};
+pub use complete::{NotCompleted, WithComplete, with_complete_for};
 pub use envelope::{EnvelopeFault, MAX_RIDER_BYTES};
 pub use map_format::MapFormat;
-pub use metadata::{
-    BadMetadata, Metadata, MetadataError, TextFormat, bound_of, decode_rider, read, read_for,
-    read_progress,
-};
+pub use metadata::{BadMetadata, Metadata, MetadataError, TextFormat, bound_of, read};
 pub use rider::{InvalidRider, Rider, RiderBytes};
-pub use scrub::{WithoutRider, without_rider};
+pub use scrub::without_rider;
 pub use sections::Sections;
 pub use state::{RiderState, StateCell, StateFault, StateSnapshot, Update};

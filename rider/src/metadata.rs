@@ -1,11 +1,7 @@
-//! Decodes a commit's offset metadata. All readers use this module: the engine's restore, the `keyway` command and
-//! [`decode_rider`].
+//! Decodes a commit's offset metadata. [`Metadata::decode`] is the only reader, for the engine and the `keyway` command.
 
 use keyway_offsets::text::Alphabet;
-use keyway_offsets::{
-    Bound, DEFAULT_MAX_WINDOW, DecodeError, Decoded, Encoding, Offset, Partition, Progress,
-    decode_progress,
-};
+use keyway_offsets::{Bound, DecodeError, Decoded, Offset, Partition, Progress, decode_payload};
 use thiserror::Error;
 
 use crate::envelope::{self, EnvelopeFault};
@@ -74,8 +70,9 @@ impl MetadataError {
 /// The decoded offset metadata of one commit.
 #[doc(alias = "offset metadata")]
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Metadata {
-    /// The hole map, up to the lowest key offset if there is one. If it is corrupt, the rider can still be read.
+    /// The hole map and any key offsets. If it is corrupt, the rider can still be read.
     pub map: Result<Decoded, MetadataError>,
     /// The rider.
     pub rider: Rider,
@@ -84,6 +81,49 @@ pub struct Metadata {
 }
 
 impl Metadata {
+    /// Decodes the offset metadata that was committed with the offset `committed`.
+    ///
+    /// `text` is bytes, since other programs may write metadata that is not UTF-8. The map may span at most `max_window`
+    /// offsets. No allocation is sized by a length that the text declares.
+    ///
+    /// With `partition`, a compact map is rejected unless its checksum proves that it belongs there. If that checksum covers
+    /// the topic id, `partition` needs the id too. The rider is read in any case.
+    pub fn decode(
+        partition: Option<&Partition<'_>>,
+        committed: Offset,
+        text: &[u8],
+        max_window: u64,
+    ) -> Self {
+        let alphabet = Alphabet::of(text);
+        let format = match alphabet {
+            _ if text.is_empty() => TextFormat::Empty,
+            Alphabet::Base64 => TextFormat::Base64,
+            Alphabet::Dense => TextFormat::Dense,
+        };
+        let of = |map, rider| Self { map, rider, format };
+        let payload = match alphabet.read(text) {
+            Ok(payload) => payload,
+            Err(fault) => return of(Err(DecodeError::BadText(fault).into()), Rider::None),
+        };
+        let (inner, rider) = match envelope::is_envelope(&payload).then(|| envelope::open(&payload))
+        {
+            None => (&payload[..], Rider::None),
+            Some(Err(fault)) => return of(Err(fault.into()), Rider::Unreadable),
+            Some(Ok(([], inner))) => (inner, Rider::Dropped),
+            Some(Ok((rider, inner))) => (inner, Rider::Present(rider.to_vec())),
+        };
+        let map = decode_payload(alphabet, partition, committed, inner, max_window);
+        of(map.map_err(MetadataError::from), rider)
+    }
+
+    /// Returns the whole hole map, with any key offsets.
+    ///
+    /// # Errors
+    /// If the map is unusable.
+    pub fn into_progress(self) -> Result<Progress, MetadataError> {
+        self.map.map(Decoded::into_progress)
+    }
+
     /// Returns the rider for a reader that expects one. Text that can't be decoded may have had one.
     #[doc(hidden)]
     pub fn expected_rider(&self) -> Rider {
@@ -102,85 +142,9 @@ impl Metadata {
     }
 }
 
-/// Decodes the offset metadata that was committed with the offset `committed`.
-///
-/// `text` is bytes, since other programs may write metadata that is not UTF-8. The map may span at most `max_window`
-/// offsets. No allocation is sized by a length that the text declares.
-///
-/// A compact map that was copied from another partition is accepted here. [`read_for`] rejects it.
+/// Decodes the offset metadata that was committed with the offset `committed`: [`Metadata::decode`] for any partition.
 pub fn read(committed: Offset, text: &[u8], max_window: u64) -> Metadata {
-    read_checked(None, committed, text, max_window)
-}
-
-/// Like [`read`], but rejects a compact map whose checksum does not prove that it belongs to `partition`. The rider is
-/// still read.
-///
-/// [`bound_of`] shows whether the checksum covers the topic id. If so, the map is rejected unless `partition` has the
-/// id.
-pub fn read_for(
-    partition: &Partition<'_>,
-    committed: Offset,
-    text: &[u8],
-    max_window: u64,
-) -> Metadata {
-    read_checked(Some(partition), committed, text, max_window)
-}
-
-/// Returns the hole map of a commit together with its key offsets. [`read`] and [`read_for`] have no keys, so they
-/// return the map only up to the lowest key offset.
-///
-/// # Errors
-/// If [`read_for`] finds the map unusable or, without a `partition`, [`read`] does.
-pub fn read_progress(
-    partition: Option<&Partition<'_>>,
-    committed: Offset,
-    text: &[u8],
-    max_window: u64,
-) -> Result<Progress, MetadataError> {
-    let (decoded, _) = decode_text(partition, committed, text, max_window);
-    decoded.map(|(progress, _)| progress)
-}
-
-pub(crate) fn read_checked(
-    partition: Option<&Partition<'_>>,
-    committed: Offset,
-    text: &[u8],
-    max_window: u64,
-) -> Metadata {
-    let (decoded, rider) = decode_text(partition, committed, text, max_window);
-    Metadata {
-        map: decoded.map(|(progress, encoding)| Decoded {
-            map: progress.clipped(),
-            encoding,
-        }),
-        rider,
-        format: match Alphabet::of(text) {
-            _ if text.is_empty() => TextFormat::Empty,
-            Alphabet::Base64 => TextFormat::Base64,
-            Alphabet::Dense => TextFormat::Dense,
-        },
-    }
-}
-
-fn decode_text(
-    partition: Option<&Partition<'_>>,
-    committed: Offset,
-    text: &[u8],
-    max_window: u64,
-) -> (Result<(Progress, Encoding), MetadataError>, Rider) {
-    let alphabet = Alphabet::of(text);
-    let payload = match alphabet.read(text) {
-        Ok(payload) => payload,
-        Err(fault) => return (Err(DecodeError::BadText(fault).into()), Rider::None),
-    };
-    let (inner, rider) = match envelope::is_envelope(&payload).then(|| envelope::open(&payload)) {
-        None => (&payload[..], Rider::None),
-        Some(Err(fault)) => return (Err(fault.into()), Rider::Unreadable),
-        Some(Ok(([], inner))) => (inner, Rider::Dropped),
-        Some(Ok((rider, inner))) => (inner, Rider::Present(rider.to_vec())),
-    };
-    let decoded = decode_progress(alphabet, partition, committed, inner, max_window);
-    (decoded.map_err(MetadataError::from), rider)
+    Metadata::decode(None, committed, text, max_window)
 }
 
 /// Returns the fields that the checksum of the map in `text` covers, or `None` if there is no map with a checksum.
@@ -194,23 +158,4 @@ pub fn bound_of(text: &[u8]) -> Option<Bound> {
         return Bound::of(inner);
     }
     Bound::of(&payload)
-}
-
-/// Returns the rider of a commit.
-///
-/// # Errors
-/// Under [`BadMetadata::Fail`], if any part of the text can't be decoded. Under [`BadMetadata::Ignore`] there is no
-/// error: an envelope around a corrupt map still yields its rider, and other text that can't be decoded gives
-/// [`Rider::Unreadable`]. Kafka Streams' metadata has no rider.
-pub fn decode_rider(
-    committed: Offset,
-    text: &[u8],
-    policy: BadMetadata,
-) -> Result<Rider, MetadataError> {
-    let metadata = read(committed, text, DEFAULT_MAX_WINDOW);
-    let rider = metadata.expected_rider();
-    match (metadata.map, policy) {
-        (Err(error), BadMetadata::Fail) => Err(error),
-        _ => Ok(rider),
-    }
 }

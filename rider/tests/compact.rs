@@ -4,8 +4,8 @@ use keyway_offsets::{
     Bound, HoleMap, Limits, OffsetRange, Partition, ThresholdRatio, encode_compact,
 };
 use keyway_rider::{
-    CommitMap, NotCompleted, Offer, Rider, Rung, TextFormat, bound_of, read, read_for,
-    with_complete, with_complete_for, without_rider,
+    CommitMap, Metadata, NotCompleted, Offer, Rider, Rung, TextFormat, bound_of, read,
+    with_complete_for, without_rider,
 };
 
 use crate::common::{map_of_bytes, map_of_runs, offset, rider};
@@ -34,7 +34,7 @@ fn rider_round_trips_with_compact_map() {
     let map = map_of_runs(&[1, 4, 3, 12]);
     for offer in [rider(1), rider(700), Offer::Marker, Offer::Nothing] {
         let text = compact(&map, &offer);
-        let found = read_for(&PARTITION, offset(0), text.as_bytes(), WINDOW);
+        let found = Metadata::decode(Some(&PARTITION), offset(0), text.as_bytes(), WINDOW);
         let expected = match &offer {
             Offer::Rider(rider) => Rider::Present(rider.as_slice().to_vec()),
             Offer::Marker => Rider::Dropped,
@@ -44,14 +44,14 @@ fn rider_round_trips_with_compact_map() {
         assert_eq!(found.map.unwrap().map, map);
         assert_eq!(bound_of(text.as_bytes()), Some(Bound::TopicId));
 
-        let copied = read_for(&OTHER_PARTITION, offset(0), text.as_bytes(), WINDOW);
+        let copied = Metadata::decode(Some(&OTHER_PARTITION), offset(0), text.as_bytes(), WINDOW);
         assert_eq!(copied.map.unwrap_err().name(), "bad_check");
         assert_eq!(copied.rider, expected, "the rider is still read");
         let unchecked = read(offset(0), text.as_bytes(), WINDOW);
         assert_eq!(unchecked.map.unwrap().map, map);
 
-        let bare = without_rider(offset(0), text.as_bytes(), WINDOW).unwrap();
-        let bare = bare.map_or(text, |without| without.text);
+        let bare = without_rider(text.as_bytes()).unwrap();
+        let bare = bare.unwrap_or(text);
         assert_eq!(bare, compact(&map, &Offer::Nothing));
     }
 }
@@ -110,14 +110,10 @@ fn completing_keeps_format_and_binding() {
     let text = compact(&map, &rider(5));
     let (limits, range) = (Limits::default(), OffsetRange::single(offset(0)));
     let done = with_complete_for(&PARTITION, offset(0), text.as_bytes(), range, &limits).unwrap();
-    let found = read_for(&PARTITION, offset(5), done.text.as_bytes(), WINDOW);
+    let found = Metadata::decode(Some(&PARTITION), offset(5), done.text.as_bytes(), WINDOW);
     assert_eq!((found.format, found.rider), (TextFormat::Dense, done.rider));
     assert_eq!(found.map.unwrap().map, done.map);
 
     let copied = with_complete_for(&OTHER_PARTITION, offset(0), text.as_bytes(), range, &limits);
     assert!(matches!(copied, Err(NotCompleted::Unreadable(_))));
-    // Without the partition the new checksum can't be computed.
-    let unknown = with_complete(offset(0), text.as_bytes(), range, &limits);
-    let bound = Bound::TopicId;
-    assert_eq!(unknown, Err(NotCompleted::PartitionUnknown { bound }));
 }

@@ -1,11 +1,9 @@
 //! Tests marking records as complete in committed offset metadata.
 
 use keyway_offsets::{HoleMap, Limits, OffsetRange, encode};
-use keyway_rider::{
-    CommitMap, NotCompleted, Offer, Rider, WithComplete, read, with_complete as completed,
-};
+use keyway_rider::{CommitMap, NotCompleted, Offer, Rider, WithComplete, read, with_complete_for};
 
-use crate::common::{map_of_bytes, map_of_runs, offset, rider, text_of};
+use crate::common::{PARTITION, map_of_bytes, map_of_runs, offset, rider, text_of};
 
 fn range(first: i64, last: i64) -> OffsetRange {
     OffsetRange::new(offset(first), offset(last)).unwrap()
@@ -14,7 +12,7 @@ fn range(first: i64, last: i64) -> OffsetRange {
 fn with_complete(map: &HoleMap, offer: &Offer, range: OffsetRange) -> WithComplete {
     let limits = Limits::default();
     let text = CommitMap::new(map, &limits).with(offer).text;
-    completed(map.base(), text.as_bytes(), range, &limits).unwrap()
+    with_complete_for(&PARTITION, map.base(), text.as_bytes(), range, &limits).unwrap()
 }
 
 /// Returns the rider that a reader should find.
@@ -91,7 +89,13 @@ fn unreadable_text_is_rejected() {
         text_of(b"n\xff\xff"),
         "not base64!".to_owned(),
     ] {
-        let error = completed(offset(3), text.as_bytes(), range(3, 3), &Limits::default());
+        let error = with_complete_for(
+            &PARTITION,
+            offset(3),
+            text.as_bytes(),
+            range(3, 3),
+            &Limits::default(),
+        );
         assert!(matches!(error, Err(NotCompleted::Unreadable(_))), "{text}");
     }
 }
@@ -104,20 +108,21 @@ fn fails_rather_than_drop_map_or_rider() {
     let text = CommitMap::new(&map, &limits).with(&rider(765)).text;
     // A range so far above the map that the text gets longer.
     let far = range(map.highest() + 2_000, map.highest() + 2_000);
-    let error = completed(offset(0), text.as_bytes(), far, &limits);
+    let error = with_complete_for(&PARTITION, offset(0), text.as_bytes(), far, &limits);
     assert!(matches!(
         error,
         Err(NotCompleted::TooLong { cap: 4_096, .. })
     ));
     let alone = encode(&map).text;
-    assert!(completed(offset(0), alone.as_bytes(), far, &limits).is_ok());
+    assert!(with_complete_for(&PARTITION, offset(0), alone.as_bytes(), far, &limits).is_ok());
 }
 
 /// A map wider than `max_window` can encode to a short text, so a "too long" error would be misleading.
 #[test]
 fn record_beyond_window_is_too_wide() {
     let limits = Limits::default().with_max_window(100);
-    let error = completed(offset(7), b"", range(107, 107), &limits).unwrap_err();
+    let error =
+        with_complete_for(&PARTITION, offset(7), b"", range(107, 107), &limits).unwrap_err();
     assert!(error.to_string().contains("101 offsets"), "{error}");
-    assert!(completed(offset(7), b"", range(106, 106), &limits).is_ok());
+    assert!(with_complete_for(&PARTITION, offset(7), b"", range(106, 106), &limits).is_ok());
 }

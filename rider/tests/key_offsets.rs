@@ -2,10 +2,10 @@
 
 use keyway_offsets::{HoleMap, KeyOffset, KeySelector, Limits, OffsetRange, Progress};
 use keyway_rider::{
-    CommitMap, MapFormat, Offer, TextFormat, read, read_progress, with_complete, without_rider,
+    CommitMap, MapFormat, Offer, TextFormat, read, with_complete_for, without_rider,
 };
 
-use crate::common::{offset, rider};
+use crate::common::{PARTITION, offset, rider};
 
 const WINDOW: u64 = keyway_offsets::DEFAULT_MAX_WINDOW;
 
@@ -24,7 +24,9 @@ fn stuck_at(offsets: &[i64]) -> Progress {
 }
 
 fn progress_in(committed: i64, text: &str) -> Progress {
-    read_progress(None, offset(committed), text.as_bytes(), WINDOW).unwrap()
+    read(offset(committed), text.as_bytes(), WINDOW)
+        .into_progress()
+        .unwrap()
 }
 
 /// The same bytes in Base64 would crash Java's engine.
@@ -57,13 +59,12 @@ fn rewrites_keep_key_offsets() {
     let map = CommitMap::of_progress(MapFormat::Compact, &stuck_at(&[100, 200]), &limits);
     let text = map.with(&rider(9)).text;
 
-    let scrubbed = without_rider(offset(100), text.as_bytes(), WINDOW)
-        .unwrap()
-        .unwrap();
-    assert_eq!(progress_in(100, &scrubbed.text), stuck_at(&[100, 200]));
+    let scrubbed = without_rider(text.as_bytes()).unwrap().unwrap();
+    assert_eq!(progress_in(100, &scrubbed), stuck_at(&[100, 200]));
 
     let first = OffsetRange::single(offset(100));
-    let completed = with_complete(offset(100), text.as_bytes(), first, &limits).unwrap();
+    let completed =
+        with_complete_for(&PARTITION, offset(100), text.as_bytes(), first, &limits).unwrap();
     assert_eq!((completed.map.base(), completed.newly), (offset(101), 1));
     assert_eq!(progress_in(101, &completed.text), stuck_at(&[101, 200]));
 }

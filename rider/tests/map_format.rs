@@ -4,7 +4,7 @@
 use keyway_offsets::{Bound, HoleMap, Limits, OffsetRange, Partition, ThresholdRatio};
 use keyway_rider::{
     CommitMap, MapFormat, Offer, Rung, TextFormat, bound_of, guaranteed_bytes, most_bytes, read,
-    with_complete, with_complete_for,
+    with_complete_for,
 };
 
 use crate::common::{Random, map_of_bytes, map_of_runs, offset, rider};
@@ -45,10 +45,6 @@ fn completing_keeps_the_offset_binding() {
     for map in [map_of_runs(&[1, 4, 3, 12]), HoleMap::caught_up(offset(0))] {
         let text = compact(&map, &limits).with(&rider(5)).text;
         let done = with_complete_for(&partition, offset(0), text.as_bytes(), range, &limits);
-        assert_eq!(
-            done,
-            with_complete(offset(0), text.as_bytes(), range, &limits)
-        );
         assert_eq!(bound_of(done.unwrap().text.as_bytes()), Some(Bound::Offset));
     }
 }

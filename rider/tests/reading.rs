@@ -3,8 +3,8 @@
 use keyway_offsets::text::Alphabet;
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Limits, encode};
 use keyway_rider::{
-    BadMetadata, CommitMap, EnvelopeFault, InvalidRider, MAX_RIDER_BYTES, Metadata, MetadataError,
-    Offer, Rider, RiderBytes, TextFormat, decode_rider, read,
+    CommitMap, EnvelopeFault, InvalidRider, MAX_RIDER_BYTES, Metadata, MetadataError, Offer, Rider,
+    RiderBytes, TextFormat, read,
 };
 
 use crate::common::{Random, bytes_of, env_or, map_of_runs, offset, rider, text_of};
@@ -97,16 +97,14 @@ fn rider_survives_corrupt_map() {
         let marked = [b"X\x00\x00", inner].concat();
         assert_eq!(error_and_rider(&marked), (name, Rider::Dropped));
         let text = text_of(&bytes);
-        let found = decode_rider(offset(0), text.as_bytes(), BadMetadata::Ignore);
-        assert_eq!(found, Ok(Rider::Present(b"hi".to_vec())));
-        let rejected = decode_rider(offset(0), text.as_bytes(), BadMetadata::Fail);
-        assert_eq!(rejected.unwrap_err().name(), name);
+        let found = read(offset(0), text.as_bytes(), DEFAULT_MAX_WINDOW);
+        assert_eq!(found.expected_rider(), Rider::Present(b"hi".to_vec()));
     }
 }
 
 #[test]
 fn only_undecodable_text_may_have_had_a_rider() {
-    let rider_of = |text: &[u8]| decode_rider(offset(0), text, BadMetadata::Ignore).unwrap();
+    let rider_of = |text: &[u8]| read(offset(0), text, DEFAULT_MAX_WINDOW).expected_rider();
     for text in [&b""[..], b"AQ==", b"bAAK5gMA"] {
         assert_eq!(rider_of(text), Rider::None, "{text:?}");
     }
@@ -115,12 +113,8 @@ fn only_undecodable_text_may_have_had_a_rider() {
         // The command shows what is there.
         assert_eq!(read(offset(0), text, DEFAULT_MAX_WINDOW).rider, Rider::None);
     }
-    assert!(decode_rider(offset(0), b"not base64!", BadMetadata::Fail).is_err());
     let nested = text_of(b"X\x00\x00X");
-    assert_eq!(
-        decode_rider(offset(0), nested.as_bytes(), BadMetadata::Ignore),
-        Ok(Rider::Unreadable)
-    );
+    assert_eq!(rider_of(nested.as_bytes()), Rider::Unreadable);
 }
 
 #[test]

@@ -1,14 +1,12 @@
 //! Tests removing the rider from offset metadata.
 
-use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Limits, encode};
-use keyway_rider::{
-    CommitMap, EnvelopeFault, Offer, Rider, WithoutRider, read, without_rider as remove_rider,
-};
+use keyway_offsets::{DEFAULT_MAX_WINDOW, Limits, encode};
+use keyway_rider::{CommitMap, EnvelopeFault, Offer, read, without_rider as remove_rider};
 
 use crate::common::{Random, bytes_of, map_of_bytes, map_of_runs, offset, rider, text_of};
 
-fn without_rider(text: &str) -> Result<Option<WithoutRider>, EnvelopeFault> {
-    remove_rider(offset(0), text.as_bytes(), DEFAULT_MAX_WINDOW)
+fn without_rider(text: &str) -> Result<Option<String>, EnvelopeFault> {
+    remove_rider(text.as_bytes())
 }
 
 #[test]
@@ -22,10 +20,7 @@ fn map_bytes_are_preserved() {
         for offer in [rider(1), rider(700), Offer::Marker] {
             let text = CommitMap::new(&map, &limits).with(&offer).text;
             let scrubbed = without_rider(&text).unwrap().unwrap();
-            assert_eq!(scrubbed.text, encode(&map).text);
-            assert_eq!(scrubbed.map.unwrap().map, map);
-            let found = read(offset(0), text.as_bytes(), DEFAULT_MAX_WINDOW).rider;
-            assert_eq!(scrubbed.rider, found);
+            assert_eq!(scrubbed, encode(&map).text);
         }
     }
 }
@@ -34,8 +29,7 @@ fn map_bytes_are_preserved() {
 fn rider_only_text_becomes_empty() {
     for bytes in [&[b'X', 0, 1, 7][..], &[b'X', 0, 0]] {
         let scrubbed = without_rider(&text_of(bytes)).unwrap().unwrap();
-        assert_eq!(scrubbed.text, "");
-        assert_eq!(scrubbed.map.unwrap().map, HoleMap::caught_up(offset(0)));
+        assert_eq!(scrubbed, "");
     }
 }
 
@@ -51,22 +45,19 @@ fn text_without_envelope_is_unchanged() {
     ] {
         assert_eq!(without_rider(text), Ok(None), "{text}");
     }
-    assert_eq!(
-        remove_rider(offset(0), b"\xff\xfe", DEFAULT_MAX_WINDOW),
-        Ok(None)
-    );
+    assert_eq!(remove_rider(b"\xff\xfe"), Ok(None));
 }
 
 #[test]
-fn corrupt_map_is_kept_and_reported() {
+fn corrupt_map_is_kept() {
     let inner = [b'n', 0xff, 0xff];
-    let scrubbed = without_rider(&text_of(&[&[b'X', 0, 2, 7, 8], &inner[..]].concat()))
-        .unwrap()
-        .unwrap();
-    assert_eq!(bytes_of(&scrubbed.text), inner);
-    assert_eq!(scrubbed.rider, Rider::Present(vec![7, 8]));
-    let error = scrubbed.map.unwrap_err();
-    let again = read(offset(0), scrubbed.text.as_bytes(), DEFAULT_MAX_WINDOW);
+    let text = text_of(&[&[b'X', 0, 2, 7, 8], &inner[..]].concat());
+    let scrubbed = without_rider(&text).unwrap().unwrap();
+    assert_eq!(bytes_of(&scrubbed), inner);
+    let error = read(offset(0), text.as_bytes(), DEFAULT_MAX_WINDOW)
+        .map
+        .unwrap_err();
+    let again = read(offset(0), scrubbed.as_bytes(), DEFAULT_MAX_WINDOW);
     assert_eq!(again.map, Err(error), "the new text gives the same error");
 }
 
@@ -98,8 +89,8 @@ fn removal_is_idempotent() {
             bytes[..3].copy_from_slice(&[b'X', 0, random.below(40) as u8]);
         }
         if let Ok(Some(scrubbed)) = without_rider(&text_of(&bytes)) {
-            assert_eq!(without_rider(&scrubbed.text), Ok(None), "{bytes:x?}");
-            assert!(scrubbed.text.len() < text_of(&bytes).len());
+            assert_eq!(without_rider(&scrubbed), Ok(None), "{bytes:x?}");
+            assert!(scrubbed.len() < text_of(&bytes).len());
         }
     }
 }

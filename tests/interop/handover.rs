@@ -64,7 +64,7 @@ fn started_by(world: &World<'_>, member: &str) -> Vec<RecordId> {
 
 fn encoding(committed: &Committed) -> Encoding {
     let base = Offset::new(committed.offset).expect("committed offsets are not negative");
-    let decoded = keyway_offsets::decode(base, &committed.metadata, DEFAULT_MAX_WINDOW);
+    let decoded = keyway_rider::read(base, &committed.metadata, DEFAULT_MAX_WINDOW).map;
     decoded
         .unwrap_or_else(|error| panic!("{committed:?}: {error}"))
         .encoding

@@ -76,7 +76,7 @@ fn java_peer_stops_and_reports_keys() {
 
 fn holes(committed: &Committed) -> Vec<OffsetRange> {
     let base = offset(committed.offset);
-    let decoded = keyway_offsets::decode(base, &committed.metadata, DEFAULT_MAX_WINDOW);
+    let decoded = keyway_rider::read(base, &committed.metadata, DEFAULT_MAX_WINDOW).map;
     decoded
         .unwrap_or_else(|error| panic!("{committed:?}: {error}"))
         .map

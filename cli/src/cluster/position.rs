@@ -148,18 +148,9 @@ impl PartitionPosition {
         let bound = topic_ids::partition(&tp, topic_id);
         let metadata = commit.iter().flatten().next().map(|commit| {
             let base = offset(commit.offset);
-            keyway_rider::read_for(&bound, base, &commit.metadata, DEFAULT_MAX_WINDOW)
+            Metadata::decode(Some(&bound), base, &commit.metadata, DEFAULT_MAX_WINDOW)
         });
-        let progress = commit.iter().flatten().next().and_then(|commit| {
-            let committed = offset(commit.offset);
-            keyway_rider::read_progress(
-                Some(&bound),
-                committed,
-                &commit.metadata,
-                DEFAULT_MAX_WINDOW,
-            )
-            .ok()
-        });
+        let progress = metadata.clone().and_then(|it| it.into_progress().ok());
         Self {
             progress,
             tp,

@@ -6,7 +6,7 @@ use keyway::TopicPartition;
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, GroupError, OpenTransactions};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
-use keyway_rider::{Metadata, read_for};
+use keyway_rider::Metadata;
 
 use crate::cluster::position::copied_maps;
 use crate::cluster::topic_ids::{self, TopicIds};
@@ -106,12 +106,10 @@ pub(super) fn committed(
             };
             let text = &commit.metadata;
             let bound = topic_ids::partition(&partition, ids.for_map(&partition, text));
-            let map = match read_for(&bound, base, text, DEFAULT_MAX_WINDOW) {
-                Metadata {
-                    map: Ok(decoded), ..
-                } if !copied.contains(&partition) => decoded.map,
+            let map = match Metadata::decode(Some(&bound), base, text, DEFAULT_MAX_WINDOW).map {
+                Ok(decoded) if !copied.contains(&partition) => decoded.map,
                 // The hole map is unreadable or a copy: start at the committed offset, as the engine does by default.
-                Metadata { .. } => HoleMap::caught_up(base),
+                _ => HoleMap::caught_up(base),
             };
             committed.insert(partition.partition, map);
         }

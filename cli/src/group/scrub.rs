@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use keyway::TopicPartition;
 use keyway::group::{Commit, Group, GroupError, OpenTransactions, Rewrite};
 use keyway_offsets::{DEFAULT_CAP_CHARS, DEFAULT_MAX_WINDOW, HoleMap, Limits, Offset, Progress};
-use keyway_rider::{CommitMap, Offer, Rider, TextFormat, without_rider};
+use keyway_rider::{CommitMap, Metadata, Offer, Rider, TextFormat, without_rider};
 use serde::Serialize;
 
 use super::{
@@ -202,7 +202,7 @@ fn plan(
         return unreadable(commit, NamedError::new("bad_offset", commit.offset));
     };
     // Java's format has no checksum, so the compact map's checksum must be verified before the conversion.
-    let found = keyway_rider::read_for(partition, committed, text, DEFAULT_MAX_WINDOW);
+    let found = Metadata::decode(Some(partition), committed, text, DEFAULT_MAX_WINDOW);
     let error = found
         .map
         .as_ref()
@@ -218,18 +218,20 @@ fn plan(
     if text.is_empty() {
         return unchanged(Action::None, None);
     }
-    let progress =
-        keyway_rider::read_progress(Some(partition), committed, text, DEFAULT_MAX_WINDOW);
     if all {
         return ScrubPlan {
             action: Action::Clear,
             text: String::new(),
-            repeated: progress.as_ref().ok().map(complete_above),
             rider: found.rider,
+            repeated: found.map.ok().map(|it| complete_above(&it.into_progress())),
             error,
         };
     }
-    if progress.is_ok_and(|progress| !progress.key_offsets().is_empty()) {
+    if found
+        .map
+        .as_ref()
+        .is_ok_and(|it| it.with_key_offsets.is_some())
+    {
         let detail = "Java's format can't store the offsets of deferred keys: let them catch up, move their records with \
             keyway group park, or clear the metadata with --all";
         return unchanged(
@@ -250,15 +252,12 @@ fn plan(
             },
         };
     }
-    match without_rider(committed, text, DEFAULT_MAX_WINDOW) {
+    match without_rider(text) {
         Ok(None) => unchanged(Action::None, error),
         Err(_) => unchanged(Action::Unreadable, error),
-        Ok(Some(scrubbed)) => ScrubPlan {
-            action: Action::DropRider,
-            text: scrubbed.text,
-            rider: scrubbed.rider,
-            repeated: Some(0),
-            error,
+        Ok(Some(text)) => ScrubPlan {
+            text,
+            ..unchanged(Action::DropRider, error)
         },
     }
 }

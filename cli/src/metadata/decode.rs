@@ -1,7 +1,7 @@
 //! `keyway metadata decode`.
 
 use keyway_offsets::DEFAULT_MAX_WINDOW;
-use keyway_rider::{MetadataError, bound_of};
+use keyway_rider::{Metadata, MetadataError, bound_of};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -118,17 +118,12 @@ pub(crate) fn decode(request: Request) -> Result<Response, CodecError> {
     let partition = request.binding.partition()?;
     let checked = bound_of(text).map(|bound| request.binding.can_verify(bound));
     let partition = partition.filter(|_| checked == Some(true));
-    let metadata = match &partition {
-        Some(at) => keyway_rider::read_for(at, committed, text, DEFAULT_MAX_WINDOW),
-        None => keyway_rider::read(committed, text, DEFAULT_MAX_WINDOW),
-    };
+    let metadata = Metadata::decode(partition.as_ref(), committed, text, DEFAULT_MAX_WINDOW);
     let rider = metadata.rider;
     let decoded = metadata.map.map_err(|error| unreadable(&error, &rider))?;
-    let progress =
-        keyway_rider::read_progress(partition.as_ref(), committed, text, DEFAULT_MAX_WINDOW);
     Ok(Response {
-        deferred: progress
-            .ok()
+        deferred: decoded
+            .with_key_offsets
             .and_then(|progress| DeferredJson::of(&progress, usize::MAX)),
         ok: True,
         committed: request.committed,

@@ -262,22 +262,9 @@ impl Log {
         })
     }
 
-    /// Returns the progress of a partition whose commit has deferred keys.
-    pub(crate) fn with_key_offsets(
-        &self,
-        partition: &TopicPartition,
-        max_window: u64,
-    ) -> Option<Progress> {
-        let stored = self.commits.get(partition)?;
-        let progress = keyway_rider::read_progress(
-            None,
-            stored.offset,
-            stored.metadata.as_bytes(),
-            max_window,
-        );
-        progress
-            .ok()
-            .filter(|progress| !progress.key_offsets().is_empty())
+    /// Returns the progress of a partition's commit, if it has holes or deferred keys.
+    pub(crate) fn progress(&self, partition: &TopicPartition, max_window: u64) -> Option<Progress> {
+        self.restored(partition, Offset::ZERO, max_window).progress
     }
 
     pub(crate) fn topics(&self) -> Vec<String> {
@@ -302,27 +289,27 @@ impl Log {
         first_start: Offset,
         max_window: u64,
     ) -> Restored {
-        match (
-            self.commits.get(partition),
-            self.committed(partition, max_window),
-        ) {
-            (Some(stored), Some(commit)) => Restored {
-                committed: Some(stored.offset),
-                start: stored.offset,
-                progress: self
-                    .with_key_offsets(partition, max_window)
-                    .or((commit.map.span() > 0).then(|| commit.map.into())),
-                leader_epoch: stored.leader_epoch,
-                rider: keyway_rider::read(stored.offset, stored.metadata.as_bytes(), max_window)
-                    .rider,
-            },
-            _ => Restored {
+        let Some(stored) = self.commits.get(partition) else {
+            return Restored {
                 committed: None,
                 start: first_start,
                 progress: None,
                 leader_epoch: None,
                 rider: Rider::None,
-            },
+            };
+        };
+        let metadata = keyway_rider::read(stored.offset, stored.metadata.as_bytes(), max_window);
+        let progress = metadata
+            .map
+            .expect("the engine's own metadata decodes")
+            .into_progress();
+        Restored {
+            committed: Some(stored.offset),
+            start: stored.offset,
+            progress: Some(progress)
+                .filter(|it| it.map().span() > 0 || !it.key_offsets().is_empty()),
+            leader_epoch: stored.leader_epoch,
+            rider: metadata.rider,
         }
     }
 }

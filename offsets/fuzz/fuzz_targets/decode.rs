@@ -7,7 +7,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyway_offsets::text::Alphabet;
-use keyway_offsets::{Encoding, Offset, decode, decode_progress, encode, encode_progress, plain_text_len};
+use keyway_offsets::{DecodeError, Decoded, Encoding, Offset, decode_payload, encode, encode_progress, plain_text_len};
 use libfuzzer_sys::fuzz_target;
 
 const WINDOW: u64 = 1 << 20;
@@ -20,13 +20,20 @@ fuzz_target!(|data: &[u8]| {
     check(committed, Alphabet::Dense.write(rest).as_bytes());
 });
 
+/// Decodes a text without a rider.
+fn decode(committed: Offset, text: &[u8], max_window: u64) -> Result<Decoded, DecodeError> {
+    let alphabet = Alphabet::of(text);
+    let payload = alphabet.read(text).map_err(DecodeError::BadText)?;
+    decode_payload(alphabet, None, committed, &payload, max_window)
+}
+
 fn check(committed: Offset, text: &[u8]) {
     let Ok(decoded) = decode(committed, text, WINDOW) else { return };
-    let map = decoded.map;
+    let map = decoded.map.clone();
     assert!(map.span() <= WINDOW && map.base() == committed);
     if matches!(decoded.encoding, Encoding::Compact | Encoding::KeyOffsets) {
         let bytes = Alphabet::Dense.read(text).expect("the text was already decoded");
-        let (progress, _) = decode_progress(Alphabet::Dense, None, committed, &bytes, WINDOW).expect("already decoded");
+        let progress = decoded.into_progress();
         assert_eq!(encode_progress(&progress, None).bytes[5..], bytes[5..], "the encoding is canonical");
         return;
     }

@@ -58,12 +58,22 @@ pub struct Encoded {
 
 /// A decoded hole map.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Decoded {
     /// The map. Its base is the committed offset. If the text has key offsets, it is [clipped](Progress::clipped) at the
     /// lowest.
     pub map: HoleMap,
+    /// The whole map together with the offsets of deferred keys, if the text has any.
+    pub with_key_offsets: Option<Progress>,
     /// The encoding of the text.
     pub encoding: Encoding,
+}
+
+impl Decoded {
+    /// Returns the whole map, with any key offsets.
+    pub fn into_progress(self) -> Progress {
+        self.with_key_offsets.unwrap_or_else(|| self.map.into())
+    }
 }
 
 /// The numbers that determine the length of every uncompressed encoding.
@@ -162,69 +172,30 @@ fn write_body(map: &HoleMap, form: Form, len: usize) -> Vec<u8> {
     }
 }
 
-/// Decodes the hole map that was committed with the offset `committed`. Metadata that also carries a rider fails with
-/// an unknown magic byte: decode such metadata with `keyway-rider`.
+/// Decodes the hole map that was committed with the offset `committed`, from the bytes of a text in `alphabet`: those of
+/// [`encode_payload`], [`encode_compact`] or [`encode_progress`]. `keyway-rider` reads whole texts, which may have a rider.
 ///
-/// `text` is bytes, since other programs may write metadata that is not UTF-8. The map may span at most `max_window`
-/// offsets. No allocation is sized by a length that the text declares.
-///
-/// Both alphabets are accepted. The checksum of a compact map that is bound to a partition is not verified.
-/// [`decode_part`] takes the partition and verifies it.
-///
-/// # Errors
-/// If the text is not exactly one map in a known encoding.
-pub fn decode(committed: Offset, text: &[u8], max_window: u64) -> Result<Decoded, DecodeError> {
-    let alphabet = Alphabet::of(text);
-    let bytes = alphabet.read(text).map_err(DecodeError::BadText)?;
-    decode_part(alphabet, None, committed, &bytes, max_window)
-}
-
-/// Decodes the bytes that [`encode_payload`] returns: [`decode`] without the Base64.
-///
-/// # Errors
-/// Fails in the same cases as [`decode`].
-pub fn decode_payload(
-    committed: Offset,
-    payload: &[u8],
-    max_window: u64,
-) -> Result<Decoded, DecodeError> {
-    decode_part(Alphabet::Base64, None, committed, payload, max_window)
-}
-
-/// Decodes the payload bytes of a text in `alphabet`: those of [`encode_payload`] or of [`encode_compact`].
+/// The map may span at most `max_window` offsets. No allocation is sized by a length that the payload declares.
 ///
 /// With `partition`, a compact map is rejected unless its checksum proves that it belongs to that partition. A map that
 /// is bound to a topic id is therefore rejected if `partition` has no id. Java's encodings have no checksum.
 ///
 /// # Errors
-/// Fails in the same cases as [`decode`], and with [`DecodeError::BadCheck`] on a checksum mismatch.
-pub fn decode_part(
+/// If the payload is not exactly one map in a known encoding, or with [`DecodeError::BadCheck`] on a checksum mismatch.
+pub fn decode_payload(
     alphabet: Alphabet,
     partition: Option<&Partition<'_>>,
     committed: Offset,
     payload: &[u8],
     max_window: u64,
 ) -> Result<Decoded, DecodeError> {
-    let (progress, encoding) =
-        decode_progress(alphabet, partition, committed, payload, max_window)?;
-    let map = progress.into_clipped();
-    Ok(Decoded { map, encoding })
-}
-
-/// Like [`decode_part`], but keeps any key offsets, and the whole map.
-///
-/// # Errors
-/// Fails in the same cases as [`decode_part`].
-pub fn decode_progress(
-    alphabet: Alphabet,
-    partition: Option<&Partition<'_>>,
-    committed: Offset,
-    payload: &[u8],
-    max_window: u64,
-) -> Result<(Progress, Encoding), DecodeError> {
     if alphabet == Alphabet::Dense && key_offsets::starts(payload) {
         let progress = key_offsets::read(payload, partition, committed, max_window)?;
-        return Ok((progress, Encoding::KeyOffsets));
+        return Ok(Decoded {
+            map: progress.clipped(),
+            with_key_offsets: Some(progress),
+            encoding: Encoding::KeyOffsets,
+        });
     }
     let mut map = MapBuilder::new(committed, max_window);
     let encoding = match payload.split_first() {
@@ -244,7 +215,11 @@ pub fn decode_progress(
             encoding
         }
     };
-    Ok((map.finish()?.into(), encoding))
+    Ok(Decoded {
+        map: map.finish()?,
+        with_key_offsets: None,
+        encoding,
+    })
 }
 
 fn read_body(encoding: Encoding, body: &[u8], map: &mut MapBuilder) -> Result<(), DecodeError> {

@@ -4,7 +4,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyway_offsets::{DecodeError, Decoded, HoleMap, Offset, OffsetRange, decode};
+use keyway_offsets::text::Alphabet;
+use keyway_offsets::{DecodeError, Decoded, HoleMap, Offset, OffsetRange, decode_payload};
 
 pub mod model;
 
@@ -68,6 +69,13 @@ pub fn text_of(magic: u8, body: &[u8]) -> String {
     let mut bytes = vec![magic];
     bytes.extend_from_slice(body);
     STANDARD.encode(bytes)
+}
+
+/// Decodes a text without a rider.
+pub fn decode(committed: Offset, text: &[u8], max_window: u64) -> Result<Decoded, DecodeError> {
+    let alphabet = Alphabet::of(text);
+    let payload = alphabet.read(text).map_err(DecodeError::BadText)?;
+    decode_payload(alphabet, None, committed, &payload, max_window)
 }
 
 /// Decodes a magic byte and a body written as hexadecimal digits, committed at 100.

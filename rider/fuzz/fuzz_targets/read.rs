@@ -38,9 +38,8 @@ fn check_sections(body: &[u8]) {
 
 fn check(committed: Offset, text: &[u8]) {
     let found = read(committed, text, WINDOW);
-    if let Ok(Some(bare)) = without_rider(committed, text, WINDOW) {
-        assert_eq!(bare.rider, found.rider);
-        let again = read(committed, bare.text.as_bytes(), WINDOW);
+    if let Ok(Some(bare)) = without_rider(text) {
+        let again = read(committed, bare.as_bytes(), WINDOW);
         assert_eq!((again.rider, &again.map), (Rider::None, &found.map));
     }
     let Ok(decoded) = found.map else { return };

@@ -4,8 +4,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyway_offsets::{HoleMap, Offset, OffsetRange};
+use keyway_offsets::{HoleMap, Offset, OffsetRange, Partition};
 use keyway_rider::{Offer, RiderBytes};
+
+pub const PARTITION: Partition<'_> = Partition {
+    topic: "orders",
+    topic_id: None,
+    number: 3,
+};
 
 pub fn offset(value: i64) -> Offset {
     Offset::new(value).unwrap()

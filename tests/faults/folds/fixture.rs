@@ -214,12 +214,12 @@ impl<'c> Fixture<'c> {
         let commits = self.group.commits().unwrap_or_default().into_iter();
         let progress = commits.filter_map(|(_, commit)| {
             let commit = commit.ok()?;
-            keyway_rider::read_progress(
-                None,
+            keyway_rider::read(
                 Offset::new(commit.offset)?,
                 &commit.metadata,
                 DEFAULT_MAX_WINDOW,
             )
+            .into_progress()
             .ok()
         });
         progress.map(|progress| progress.key_offsets().len()).sum()

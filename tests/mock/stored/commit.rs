@@ -79,7 +79,8 @@ impl Commit {
     /// Returns the hole map and the key offsets, as the owner of `partition` reads them.
     pub(super) fn progress(&self, partition: &Partition<'_>) -> Result<Progress, MetadataError> {
         let text = self.text.as_bytes();
-        keyway_rider::read_progress(Some(partition), self.committed(), text, DEFAULT_MAX_WINDOW)
+        keyway_rider::Metadata::decode(Some(partition), self.committed(), text, DEFAULT_MAX_WINDOW)
+            .into_progress()
     }
 
     pub(super) fn sections(&self) -> Sections {

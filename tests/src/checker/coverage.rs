@@ -14,7 +14,8 @@ pub(super) fn of(offset: Offset, metadata: &[u8]) -> Result<HoleMap, String> {
 }
 
 fn progress(offset: Offset, metadata: &[u8]) -> Result<Progress, String> {
-    keyway_rider::read_progress(None, offset, metadata, DEFAULT_MAX_WINDOW)
+    keyway_rider::read(offset, metadata, DEFAULT_MAX_WINDOW)
+        .into_progress()
         .map_err(|error| format!("the committed metadata is not a hole map: {error}"))
 }
 

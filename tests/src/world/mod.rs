@@ -360,7 +360,8 @@ pub fn holes(committed: &Committed) -> Vec<OffsetRange> {
 /// If the metadata can't be decoded.
 pub fn progress(committed: &Committed) -> Progress {
     let offset = Offset::new(committed.offset).expect("committed offsets are not negative");
-    keyway_rider::read_progress(None, offset, &committed.metadata, DEFAULT_MAX_WINDOW)
+    keyway_rider::read(offset, &committed.metadata, DEFAULT_MAX_WINDOW)
+        .into_progress()
         .unwrap_or_else(|error| panic!("{committed:?}: {error}"))
 }
 

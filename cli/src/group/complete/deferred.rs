@@ -10,7 +10,7 @@ use std::slice;
 use keyway::TopicPartition;
 use keyway::group::{Commit, Group};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, KeyOffset, Limits, OffsetRange, Partition, Progress};
-use keyway_rider::{CommitMap, MapFormat, Offer, Rider, RiderBytes};
+use keyway_rider::{CommitMap, MapFormat, Metadata, Offer, Rider, RiderBytes};
 
 use crate::cluster::position::{deferring, offset};
 use crate::group::CommandError;
@@ -29,15 +29,16 @@ pub(super) fn advance_keys(
     range: OffsetRange,
 ) -> Result<Option<Commit>, CommandError> {
     let committed = offset(seen.offset);
-    let read =
-        keyway_rider::read_progress(Some(bound), committed, &seen.metadata, DEFAULT_MAX_WINDOW);
+    let Metadata { map, rider, .. } =
+        Metadata::decode(Some(bound), committed, &seen.metadata, DEFAULT_MAX_WINDOW);
+    let with_keys = map.ok().and_then(|decoded| decoded.with_key_offsets);
     let is_behind = |progress: &Progress| {
         progress
             .key_offsets()
             .iter()
             .any(|key| key.offset < range.first)
     };
-    let Some(progress) = read.ok().filter(is_behind) else {
+    let Some(progress) = with_keys.filter(is_behind) else {
         return Ok(None);
     };
     let hashes = keys_in_range(group, partition, &progress, range)?;
@@ -59,12 +60,11 @@ pub(super) fn advance_keys(
         progress.selector().clone(),
         keys.collect(),
     );
-    let offer =
-        match keyway_rider::read_for(bound, committed, &seen.metadata, DEFAULT_MAX_WINDOW).rider {
-            Rider::None => Offer::Nothing,
-            Rider::Present(bytes) => RiderBytes::new(bytes).map_or(Offer::Marker, Offer::Rider),
-            _ => Offer::Marker,
-        };
+    let offer = match rider {
+        Rider::None => Offer::Nothing,
+        Rider::Present(bytes) => RiderBytes::new(bytes).map_or(Offer::Marker, Offer::Rider),
+        _ => Offer::Marker,
+    };
     // Nothing may be omitted here. The final text is checked against the broker's limit.
     let limits = Limits {
         cap_chars: UNLIMITED_CHARS,

@@ -30,12 +30,13 @@ impl Position {
         let progress = commit
             .filter(|commit| commit.leader_epoch.is_some())
             .and_then(|commit| {
-                keyway_rider::read_progress(
+                keyway_rider::Metadata::decode(
                     Some(&partition),
                     committed,
                     &commit.metadata,
                     DEFAULT_MAX_WINDOW,
                 )
+                .into_progress()
                 .ok()
             })
             .filter(|progress| progress.map().highest() < log.end)

@@ -135,7 +135,7 @@ pub(crate) fn foreign_map(
         topic_id: Some(channel.topic().bytes()),
         number: name.partition,
     };
-    let read = keyway_rider::read_for(&partition, offset, metadata, max_window);
+    let read = keyway_rider::Metadata::decode(Some(&partition), offset, metadata, max_window);
     Shard::of(&read.rider).filter(|shard| shard.topic == channel.topic())?;
     Some(read.map.ok()?.map)
 }

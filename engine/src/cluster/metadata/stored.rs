@@ -3,7 +3,7 @@
 use keyway_causal::sections_of;
 use keyway_core::PartitionPlan;
 use keyway_offsets::DEFAULT_MAX_WINDOW;
-use keyway_rider::{Rider, read_progress};
+use keyway_rider::Rider;
 
 use crate::cluster::owned::OwnedPartitions;
 
@@ -28,7 +28,9 @@ pub(super) fn still_valid_rider(
     let stored = owned
         .stored(part.slot, part.epoch)
         .filter(|it| it.offset == base.get())?;
-    let stored = read_progress(None, base, stored.metadata.as_bytes(), DEFAULT_MAX_WINDOW).ok()?;
+    let stored = keyway_rider::read(base, stored.metadata.as_bytes(), DEFAULT_MAX_WINDOW)
+        .into_progress()
+        .ok()?;
     (stored == part.progress).then_some(rider)
 }
 

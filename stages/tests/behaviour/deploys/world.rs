@@ -11,7 +11,7 @@ use fastrand::Rng;
 use keyway::causality::{Causes, Channel, HEADER, Position};
 use keyway::{Output, TopicPartition};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset, Progress};
-use keyway_rider::read_progress;
+use keyway_rider::read;
 use keyway_stages::{Application, Harness, Stage, Topic, Utf8};
 
 use super::program::{Journal, Program, SharedJournal};
@@ -426,12 +426,12 @@ impl World {
         let engine = self.test.cluster().get(GROUP);
         let read = |partition: &Partition| {
             let commit = engine?.committed(partition.0, partition.1)?;
-            let progress = read_progress(
-                None,
+            let progress = read(
                 Offset::new(commit.offset)?,
                 commit.metadata.as_bytes(),
                 DEFAULT_MAX_WINDOW,
-            );
+            )
+            .into_progress();
             Some((*partition, progress.unwrap()))
         };
         self.records.keys().filter_map(read).collect()

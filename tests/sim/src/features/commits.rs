@@ -7,7 +7,7 @@ use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PartitionPlan,
     PartitionSlot, Staged,
 };
-use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, read_progress};
+use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, read};
 
 use super::Event;
 use super::judge::Commit;
@@ -70,12 +70,12 @@ impl World {
         let text =
             CommitMap::of_progress(MapFormat::Compact, planned, &plan.limits).with(&Offer::Nothing);
         ensure(!text.stripped, "fits", || format!("{planned:?} is omitted"))?;
-        let decoded = read_progress(
-            None,
+        let decoded = read(
             part.progress.committed(),
             text.text.as_bytes(),
             plan.limits.max_window,
-        );
+        )
+        .into_progress();
         let progress = decoded.map_err(|error| Violation {
             invariant: "text",
             detail: format!("{planned:?} can't be decoded: {error}"),

@@ -93,8 +93,7 @@ pub(crate) fn rebuild(
 /// Returns the offset after the highest record that a commit shows as complete. The commit may lack its hole map or its
 /// shard, so both are read.
 pub(super) fn completed_end(part: &GroupPartition, metadata: &[u8], max_window: u64) -> i64 {
-    // Unlike `read`, this does not clip the map at the first deferred key.
-    let progress = keyway_rider::read_progress(None, part.committed, metadata, max_window);
+    let progress = keyway_rider::read(part.committed, metadata, max_window).into_progress();
     let map_end = progress.map_or(part.committed.get(), |progress| {
         progress.map().highest_complete().saturating_add(1)
     });

@@ -6,8 +6,8 @@
 //! `maps_without_epoch`.
 
 use keyway_core::Restored;
-use keyway_offsets::{Encoding, HoleMap, Offset, Partition, Progress};
-use keyway_rider::{MetadataError, Rider, bound_of};
+use keyway_offsets::{HoleMap, Offset, Partition, Progress};
+use keyway_rider::{Metadata, Rider, bound_of};
 
 use super::RestorePolicy;
 use crate::api::errors::stop::StopReason;
@@ -68,12 +68,6 @@ impl Discarded {
     }
 }
 
-/// Decoded offset metadata.
-struct Metadata {
-    progress: Result<Progress, MetadataError>,
-    rider: Rider,
-}
-
 const PAST_LOG_END: &str = "past_log_end";
 
 impl PartitionOffsets {
@@ -85,25 +79,17 @@ impl PartitionOffsets {
             number: self.name.partition,
         };
         let text = &self.committed.metadata;
-        let read = keyway_rider::read_for(&partition, committed, text, policy.max_window);
-        let rider = if policy.expects_rider {
-            read.expected_rider()
-        } else {
-            read.rider
-        };
-        let progress = read.map.and_then(|decoded| match decoded.encoding {
-            Encoding::KeyOffsets => {
-                keyway_rider::read_progress(Some(&partition), committed, text, policy.max_window)
-            }
-            _ => Ok(decoded.map.into()),
-        });
-        Metadata { progress, rider }
+        let mut read = Metadata::decode(Some(&partition), committed, text, policy.max_window);
+        if policy.expects_rider {
+            read.rider = read.expected_rider();
+        }
+        read
     }
 
     /// Returns true if the start depends on [`missing_epoch`](Self::missing_epoch).
     pub(super) fn needs_epoch_check(&self, policy: &RestorePolicy) -> bool {
         let has_map_in_log = |committed| {
-            let progress = self.metadata(committed, policy).progress;
+            let progress = self.metadata(committed, policy).into_progress();
             let log = self.range.start..self.range.end;
             progress.is_ok_and(|it| it.map().span() > 0 && log.contains(&it.map().highest()))
         };
@@ -134,10 +120,10 @@ pub(super) fn resolve(offsets: &PartitionOffsets, policy: &RestorePolicy) -> Res
     };
     let metadata = offsets.metadata(committed, policy);
     // One past the highest offset that the commit covers.
-    let highest = metadata
-        .progress
-        .as_ref()
-        .map(|progress| progress.map().highest());
+    let highest = metadata.map.as_ref().map(|decoded| {
+        let whole = decoded.with_key_offsets.as_ref().map(Progress::map);
+        whole.unwrap_or(&decoded.map).highest()
+    });
     let reach = highest.map_or(committed.get(), |highest| committed.get().max(highest + 1));
     let exceeds_log_end = reach > offsets.range.end && offsets.truncated_at.is_none();
     let truncated_at = if exceeds_log_end && offsets.has_newer_leader() {
@@ -269,7 +255,7 @@ fn usable_hole_map(
     offsets: &PartitionOffsets,
     policy: &RestorePolicy,
 ) -> Result<Option<Progress>, Discarded> {
-    let progress = metadata.progress.map_err(|error| Discarded {
+    let progress = metadata.into_progress().map_err(|error| Discarded {
         reason: error.name(),
         detail: error.to_string(),
     })?;

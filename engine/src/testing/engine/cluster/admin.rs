@@ -121,12 +121,7 @@ impl TestCluster {
     ) -> &mut Self {
         let log = &mut self.engine(group).log;
         let commit = log.commits().find(|(name, ..)| *name == partition);
-        let has_map = log
-            .committed(partition, DEFAULT_MAX_WINDOW)
-            .is_some_and(|it| !it.map.is_caught_up())
-            || log
-                .with_key_offsets(partition, DEFAULT_MAX_WINDOW)
-                .is_some();
+        let has_map = log.progress(partition, DEFAULT_MAX_WINDOW).is_some();
         let metadata = commit.and_then(|(_, from, rider)| {
             metadata_after_reset(from, &rider, has_map, log.generation as u32)
         });
