@@ -89,7 +89,6 @@ pub use shared::leases::{Leases, MAX_SLOTS};
 pub use shared::running::{Running, RunningCall};
 pub use shared::work_queue::{Item, WorkQueue};
 pub use steps::commits::CommitMark;
-pub use steps::failures::dead_letter::LETTER_RETRY;
 pub use steps::failures::intervention::GivenUp;
 pub use steps::lane_snapshot::{FailingLane, LongLane, NextAttempt, PartitionSurvey};
 

@@ -85,7 +85,7 @@ impl Progress {
 
     /// Returns the key offset that keeps the record at `offset` incomplete, if there is one. `key` is as for
     /// [`Progress::is_complete`].
-    pub fn deferring(&self, offset: Offset, key: Option<&[u8]>) -> Option<&KeyOffset> {
+    fn deferring(&self, offset: Offset, key: Option<&[u8]>) -> Option<&KeyOffset> {
         let lowest = self.keys.first().filter(|key| key.offset <= offset)?;
         if self.selector.has_tenants() {
             Some(lowest)
@@ -94,7 +94,8 @@ impl Progress {
         }
     }
 
-    /// Like [`Progress::deferring`], and exact with every selector. `key` and `header` are as for [`KeySelector::select`].
+    /// Returns the key offset that keeps a record incomplete, exactly with every selector. `key` and `header` are as for
+    /// [`KeySelector::select`].
     #[doc(hidden)]
     pub fn deferring_record<'r>(
         &self,

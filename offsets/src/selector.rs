@@ -37,7 +37,7 @@ pub enum KeySelector {
 
 impl KeySelector {
     /// The max length of a header name or delimiter, in bytes. Each commit with key offsets stores it.
-    pub const MAX_ARGUMENT_BYTES: usize = 127;
+    const MAX_ARGUMENT_BYTES: usize = 127;
 
     /// Returns the header name or the delimiter.
     pub fn argument(&self) -> Option<&str> {
@@ -48,7 +48,7 @@ impl KeySelector {
         }
     }
 
-    /// Returns true if a commit can store the selector: its argument has 1 to [`Self::MAX_ARGUMENT_BYTES`] bytes.
+    /// Returns true if a commit can store the selector: its argument has 1 to 127 bytes.
     pub fn is_valid(&self) -> bool {
         let fits = |argument: &str| (1..=Self::MAX_ARGUMENT_BYTES).contains(&argument.len());
         let has_valid_lanes = match self {

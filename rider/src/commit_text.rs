@@ -203,8 +203,7 @@ impl CommitMap {
         Self::of(Alphabet::Base64, encode_payload(map), map, limits)
     }
 
-    /// Encodes `map` in the compact encoding, as dense text. Version 0.1.0 and Java's Parallel Consumer reject it as
-    /// bad text.
+    /// Encodes `map` in the compact encoding, as dense text. Java's Parallel Consumer rejects it as bad text.
     ///
     /// The map's checksum covers `partition`, or only the committed offset if `partition` is `None`.
     pub fn compact(map: &HoleMap, limits: &Limits, partition: Option<&Partition<'_>>) -> Self {

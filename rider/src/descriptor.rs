@@ -13,7 +13,7 @@ const HAS_CHANGELOG_ID: u8 = 0x04;
 const IS_RESET: u8 = 0x08;
 const IS_REMOVED: u8 = 0x10;
 
-/// Excludes `HAS_TOPICS`. Its fields follow the fold, where 0.1.6 skips them.
+/// Excludes `HAS_TOPICS`. Its fields follow the fold.
 const HAS_DIGEST: u8 = 0x20;
 
 /// Only with `IS_RESET`.

@@ -17,10 +17,10 @@ pub(crate) const MAX_DENSE_CHARS: usize = MAX_STRING_BYTES / 3;
 #[non_exhaustive]
 pub enum MapFormat {
     /// Range-coded, in dense text, with a checksum that binds the map to its committed offset. A map that MirrorMaker 2
-    /// has copied to a translated offset is rejected. Keyway 0.1.0 and Java's Parallel Consumer can't read it.
+    /// has copied to a translated offset is rejected. Java's Parallel Consumer can't read it.
     #[default]
     Compact,
-    /// The Base64 format of Java's Parallel Consumer, which every version of Keyway reads. It has no checksum: copied
+    /// The Base64 format of Java's Parallel Consumer. It has no checksum: copied
     /// to a translated offset, it marks the wrong records as complete, and they never run.
     Java,
 }

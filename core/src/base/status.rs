@@ -1,7 +1,5 @@
 //! Status snapshots and counters for operators.
 
-use std::time::Duration;
-
 use keyway_offsets::{HoleMap, Limits, Offset};
 
 use super::circuit::CircuitState;
@@ -134,8 +132,6 @@ pub struct PartitionStatus {
 pub struct RouteStatus {
     /// The route.
     pub route: RouteId,
-    /// The mean time of recent attempts.
-    pub mean_service: Duration,
     /// The current max number of records per worker.
     pub depth: u32,
     /// The max number of concurrent calls.

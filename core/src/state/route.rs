@@ -336,7 +336,6 @@ impl<P> Route<P> {
             limit: policy.limit,
             limit_reason: policy.limit_reason,
             latency_limit: policy.latency_limit,
-            mean_service: self.service.mean(),
             depth: self.depth(),
             concurrency: self.configured_concurrency,
             circuit: policy.circuit,

@@ -22,7 +22,7 @@ use crate::state::partition::Phase;
 /// The backoff for dead letters that could not be written, with unlimited attempts. It starts short, for transient
 /// errors, and grows to 30 s, for a missing or unauthorized topic.
 #[doc(alias = "dead letter backoff")]
-pub const LETTER_RETRY: RetryPolicy = RetryPolicy {
+const LETTER_RETRY: RetryPolicy = RetryPolicy {
     initial: Duration::from_millis(500),
     factor: 2.0,
     max: Duration::from_secs(30),
