@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use keyway_core::internal::{Mutant, mutated};
+use keyway_core::{Mutant, mutated};
 use thiserror::Error;
 
 use crate::header::find_causes;

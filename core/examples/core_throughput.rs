@@ -9,11 +9,11 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyway_core::internal::{Action, Config, PayloadAccessors, RouteSettings, WorkerReport};
 use keyway_core::{
-    Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, Core, LaneId, LaneNames,
-    Leases, OpenGate, Ordering, PartitionAnswer, PartitionSlot, Restored, RouteId, Running, Shape,
-    TaskRef, Timestamp, Work, WorkerIndex,
+    Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, Config, Core,
+    LaneId, LaneNames, Leases, OpenGate, Ordering, PartitionAnswer, PartitionSlot,
+    PayloadAccessors, Restored, RouteId, RouteSettings, Running, Shape, TaskRef, Timestamp, Work,
+    WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{Limits, Offset};
 
@@ -56,7 +56,7 @@ impl Bench {
             ..Config::default()
         };
         let leases = Arc::new(Leases::default());
-        let mut core = Core::with_config(config, leases, OpenGate, Timestamp::ZERO);
+        let mut core = Core::new(config, leases, OpenGate, Timestamp::ZERO);
         let restored = Restored {
             committed: Some(Offset::ZERO),
             start: Offset::ZERO,

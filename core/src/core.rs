@@ -123,8 +123,7 @@ pub struct Core<P, G = OpenGate> {
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns a core without partitions.
-    #[doc(hidden)]
-    pub fn with_config(config: Config<P>, leases: Arc<Leases>, gate: G, now: Timestamp) -> Self {
+    pub fn new(config: Config<P>, leases: Arc<Leases>, gate: G, now: Timestamp) -> Self {
         let is_transactional = config.commit.transactional;
         let new_route = |settings: &RouteSettings| {
             let mut route = Route::new(
@@ -253,7 +252,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     ///
     /// Most are queued in the order of their causes, and a new kind belongs in that queue. Those of the crash guard
     /// and of merges are kept apart, because [`Core::free_slots`] waits for the queue.
-    #[doc(hidden)]
     #[inline]
     pub fn next_action(&mut self) -> Option<Action<P>> {
         let guard = self.crash_guard.as_mut();

@@ -1,8 +1,11 @@
 //! Keyway's sans-IO state machine. It decides which record runs when, and what each commit contains. It has no I/O,
 //! clock, randomness or threads: the engine provides these, as does the simulator that tests it.
 //!
-//! A *driver* builds one [`Core`] from a `Config`, which has all its settings. It calls its methods for each event, and
-//! then executes what `next_action` returns, until that is `None`. Most actions end in another event:
+//! **This crate is internal**: its names may change in any release. Applications use `keyway`, which re-exports the few
+//! that they need.
+//!
+//! A *driver* builds one [`Core`] from a [`Config`], which has all its settings. It calls its methods for each event, and
+//! then executes what [`Core::next_action`] returns, until that is `None`. Most actions end in another event:
 //!
 //! ```text
 //!            event                 +------+        next_action
@@ -23,20 +26,13 @@
 //! A record with outputs completes at `outputs_written` instead (`Send`, `writes.rs`). With transactions it is staged
 //! until `transaction_ended` (`Transact`, `transactions.rs`).
 //!
-//! # Three kinds of names
-//!
-//! | kind | where | used by |
-//! |---|---|---|
-//! | internal: `Config`, `Action`, and the hidden methods of [`Core`] | the hidden module `internal` | Keyway's own drivers; not promised |
-//! | shared: the rest | the crate root | both |
-//!
-//! A new kind of action is a variant of `Action` in `src/base/action.rs`, with a large payload in a `Box`. The step
+//! A new kind of action is a variant of [`Action`] in `src/base/action.rs`, with a large payload in a `Box`. The step
 //! that decides on it pushes it to the core's queue `actions`. If time triggers it, `tick` calls that step, and
 //! `next_deadline` includes its deadline. The compiler then lists the drivers that must execute it; the engine's is
 //! `member/actions.rs`.
 //!
 //! The crate also has the structures that the engine's threads share: [`WorkQueue`] between the poll thread and a
-//! pinned worker, a ready queue for the workers of a pool, and [`Leases`], which let a worker check that a partition is
+//! pinned worker, [`ReadyQueue`] for the workers of a pool, and [`Leases`], which let a worker check that a partition is
 //! still assigned to this member.
 //!
 //! # Terms
@@ -72,51 +68,36 @@ mod shared;
 mod state;
 mod steps;
 
+#[cfg(feature = "mutants")]
+pub use base::mutate;
 pub use base::{
-    Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,
-    CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, Counters, DeadLetter,
-    DeferredStatus, Epoch, Exhausted, Gate, IsComplete, KeepAlive, LaneId, LaneIndex, LetterBound,
-    LimitReason, Missing, OpenGate, PartitionAnswer, PartitionPlan, PartitionSlot, PartitionStatus,
-    PlanId, PlannedRider, Restored, RetryPolicy, RiderSource, RouteId, RouteStatus, SLOW_ATTEMPT,
-    Sending, Shape, Staged, Status, StopCause, Task, TaskRef, Timestamp, Transaction, Verdict,
-    Work, WorkerIndex,
+    Acknowledged, Action, Adaptive, Admission, Arrival, BatchConfig, BatchLimit, BufferConfig,
+    Carried, CircuitPolicy, CircuitState, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
+    CommitReason, Counters, CrashEvent, CrashLoop, DeadLetter, DeferredStatus, Epoch, Exhausted,
+    FailureCause, Filter, Gate, IsComplete, KeepAlive, KeyDeferral, LaneId, LaneIndex, LetterBound,
+    LimitReason, MergePlace, MergeSettings, Missing, Mutant, OpenGate, OverloadHooks,
+    OverloadPolicy, PartitionAnswer, PartitionPlan, PartitionSlot, PartitionStatus, PlanId,
+    PlannedRider, Pushback, Restored, RetryPolicy, RiderSource, RouteId, RouteSettings,
+    RouteStatus, SLOW_ATTEMPT, Sending, Shape, Speed, Staged, Status, StopCause, Symptom, Task,
+    TaskRef, TaskResult, TenantFn, TenantHealth, TenantStatus, Timestamp, Transaction,
+    TransactionEnd, Verdict, WaitReason, Waits, Work, WorkerIndex, WorkerReport, mutated,
 };
-pub use core::Core;
+pub use core::{Config, Core, LedgerSetup, Pipelining, check_invariants};
+pub use parts::catch_up::CatchUp;
+pub use parts::flow_control::rate_limit::{RateLimitDecision, RateLimitPolicy, RateLimitScope};
 pub use parts::ordering::{LaneNames, Ordering};
 pub use parts::stats::histogram::Durations;
-pub use parts::stats::{AttemptError, ErrorKind};
+pub use parts::stats::{AttemptError, ErrorKind, PartitionStats, PayloadAccessors};
+pub use resilience::MAX_TENANTS_IN_TROUBLE;
 pub use shared::leases::{Leases, MAX_SLOTS};
+pub use shared::ready_queue::{Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult};
 pub use shared::running::{Running, RunningCall};
 pub use shared::work_queue::{Item, WorkQueue};
+pub use state::partition::sequence::UpstreamBarrier;
+pub use state::route::merge::MAX_MERGE_WAIT;
 pub use steps::commits::CommitMark;
+pub use steps::deferral::KeyHashFn;
+pub use steps::deferral::reads::DeletedRecords;
 pub use steps::failures::intervention::GivenUp;
-pub use steps::lane_snapshot::{FailingLane, LongLane, NextAttempt, PartitionSurvey};
-
-/// What only Keyway's own crates use. It is not promised, and neither are the hidden methods of [`Core`].
-#[doc(hidden)]
-pub mod internal {
-    #[cfg(feature = "mutants")]
-    pub use crate::base::mutate;
-    pub use crate::base::{
-        Acknowledged, Action, BatchLimit, CrashEvent, CrashLoop, FailureCause, Filter, KeyDeferral,
-        MergePlace, MergeSettings, Mutant, OverloadHooks, OverloadPolicy, Pushback, RouteSettings,
-        Speed, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus, TransactionEnd,
-        WaitReason, Waits, WorkerReport, mutated,
-    };
-    pub use crate::core::{Config, LedgerSetup, Pipelining, check_invariants};
-    pub use crate::parts::catch_up::CatchUp;
-    pub use crate::parts::flow_control::rate_limit::{
-        RateLimitDecision, RateLimitPolicy, RateLimitScope,
-    };
-    pub use crate::parts::stats::{PartitionStats, PayloadAccessors};
-    pub use crate::resilience::MAX_TENANTS_IN_TROUBLE;
-    pub use crate::shared::ready_queue::{
-        Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult,
-    };
-    pub use crate::state::partition::sequence::UpstreamBarrier;
-    pub use crate::state::route::merge::MAX_MERGE_WAIT;
-    pub use crate::steps::deferral::KeyHashFn;
-    pub use crate::steps::deferral::reads::DeletedRecords;
-    pub use crate::steps::lane_scan::LaneScan;
-    pub use crate::steps::lane_snapshot::LaneSnapshot;
-}
+pub use steps::lane_scan::LaneScan;
+pub use steps::lane_snapshot::{FailingLane, LaneSnapshot, LongLane, NextAttempt, PartitionSurvey};

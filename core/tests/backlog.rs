@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use keyway_core::internal::Config;
-use keyway_core::{PartitionSlot, RetryPolicy, Timestamp};
+use keyway_core::{Config, PartitionSlot, RetryPolicy, Timestamp};
 
 use crate::support::{Fixture, pinned, pool, pool_with_ready_queue};
 

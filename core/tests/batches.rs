@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{Fixture, RETRY_DELAY, batches};
-use keyway_core::internal::{BatchLimit, Config};
-use keyway_core::{BatchConfig, RouteId, Shape, Verdict};
+use keyway_core::{BatchConfig, BatchLimit, Config, RouteId, Shape, Verdict};
 
 const POOL: Shape = Shape::Pool { concurrency: 2 };
 const ONE_WORKER: Shape = Shape::Pinned { workers: 1 };

@@ -4,9 +4,9 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::support::{Fixture, at, batches, pinned, pool};
-use keyway_core::internal::Config;
 use keyway_core::{
-    BatchConfig, CircuitPolicy, CircuitState, Exhausted, PartitionSlot, RetryPolicy, Shape, Verdict,
+    BatchConfig, CircuitPolicy, CircuitState, Config, Exhausted, PartitionSlot, RetryPolicy, Shape,
+    Verdict,
 };
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,9 +1,8 @@
 //! Consistent cuts: a gate requires that no completion is committed without all earlier ones, of any partition.
 
 use crate::support::{COMMIT_BACKOFF, COMMIT_INTERVAL, Fixture, RETRY_DELAY, pinned, pool};
-use keyway_core::internal::Config;
 use keyway_core::{
-    Admission, CommitAnswer, CommitReason, Gate, IsComplete, PartitionSlot, StopCause,
+    Admission, CommitAnswer, CommitReason, Config, Gate, IsComplete, PartitionSlot, StopCause,
 };
 use keyway_offsets::Offset;
 

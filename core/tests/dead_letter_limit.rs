@@ -5,8 +5,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::support::{Fixture, pinned, pool};
-use keyway_core::internal::Config;
-use keyway_core::{CircuitState, Exhausted, LetterBound, RetryPolicy, Verdict};
+use keyway_core::{CircuitState, Config, Exhausted, LetterBound, RetryPolicy, Verdict};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

@@ -4,9 +4,8 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, batches, map, pinned, pool};
-use keyway_core::internal::Config;
 use keyway_core::{
-    BatchConfig, CommitAnswer, CommitReason, Exhausted, PartitionSlot, RetryPolicy, Shape,
+    BatchConfig, CommitAnswer, CommitReason, Config, Exhausted, PartitionSlot, RetryPolicy, Shape,
     Timestamp, Verdict,
 };
 

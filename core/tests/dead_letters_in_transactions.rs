@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, pinned};
-use keyway_core::internal::KeyDeferral;
-use keyway_core::{CommitAnswer, PartitionSlot, RetryPolicy, Verdict};
+use keyway_core::{CommitAnswer, KeyDeferral, PartitionSlot, RetryPolicy, Verdict};
 use keyway_offsets::KeySelector;
 
 const SECOND: Duration = Duration::from_secs(1);

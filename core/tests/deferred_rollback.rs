@@ -1,7 +1,8 @@
 //! A rollback discards a deferred key's later records. They keep their used attempts when they are read again.
 
-use keyway_core::internal::KeyDeferral;
-use keyway_core::{Arrival, CommitAnswer, CommitReason, LaneNames, PartitionSlot, SLOW_ATTEMPT};
+use keyway_core::{
+    Arrival, CommitAnswer, CommitReason, KeyDeferral, LaneNames, PartitionSlot, SLOW_ATTEMPT,
+};
 use keyway_offsets::KeySelector;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, RETRY_DELAY, at, pool};

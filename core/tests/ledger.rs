@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{CrashEvent, LedgerSetup};
-use keyway_core::{CommitAnswer, CommitReason, PartitionSlot, Restored};
+use keyway_core::{CommitAnswer, CommitReason, CrashEvent, LedgerSetup, PartitionSlot, Restored};
 use keyway_rider::{Rider, Sections};
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, map, pool};

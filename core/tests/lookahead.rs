@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{RateLimitDecision, RateLimitPolicy};
-use keyway_core::{RouteId, TaskRef, Timestamp};
+use keyway_core::{RateLimitDecision, RateLimitPolicy, RouteId, TaskRef, Timestamp};
 
 use crate::support::{Fixture, pool, pool_with_ready_queue};
 

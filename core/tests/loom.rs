@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Next, Prefetch, QueueWorker, ReadyQueue, TaskResult};
 use keyway_core::{
-    Epoch, Item, LaneIndex, Leases, PartitionSlot, Task, TaskRef, Verdict, Work, WorkQueue,
+    Epoch, Item, LaneIndex, Leases, Next, PartitionSlot, Prefetch, QueueWorker, ReadyQueue, Task,
+    TaskRef, TaskResult, Verdict, Work, WorkQueue,
 };
 use keyway_offsets::Offset;
 use loom::sync::Arc;

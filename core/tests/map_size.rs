@@ -17,7 +17,7 @@ fn limits_with_threshold(threshold: usize) -> Limits {
 }
 
 /// Returns a fixture in which every second of the first `count` records is done, so that the map has many holes.
-fn fixture_with_holes(config: keyway_core::internal::Config<u64>, count: i64) -> Fixture {
+fn fixture_with_holes(config: keyway_core::Config<u64>, count: i64) -> Fixture {
     let mut fixture = fixture_with_format(MapFormat::Java, config);
     fixture.commit_first_record();
     fixture.arrive(&records(&keys(count as usize), 1));
@@ -149,10 +149,7 @@ fn in_both_formats<T: Copy>(cases: &[T]) -> impl Iterator<Item = (MapFormat, T)>
 }
 
 /// Returns a fixture with one assigned partition, whose maps have this format.
-fn fixture_with_format(
-    format: MapFormat,
-    mut config: keyway_core::internal::Config<u64>,
-) -> Fixture {
+fn fixture_with_format(format: MapFormat, mut config: keyway_core::Config<u64>) -> Fixture {
     config.map_format = format;
     let mut fixture = Fixture::unassigned(config, 1);
     fixture.assign(0, Some(0), None);

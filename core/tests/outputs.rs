@@ -5,9 +5,9 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, RETRY_DELAY, at, batches, map, pinned, pool};
-use keyway_core::internal::Config;
 use keyway_core::{
-    BatchConfig, CommitAnswer, CommitReason, Exhausted, PartitionSlot, RetryPolicy, Shape, Verdict,
+    BatchConfig, CommitAnswer, CommitReason, Config, Exhausted, PartitionSlot, RetryPolicy, Shape,
+    Verdict,
 };
 
 const SLOT: PartitionSlot = PartitionSlot(0);

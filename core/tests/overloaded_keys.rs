@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::PartitionSlot;
-use keyway_core::internal::KeyDeferral;
+use keyway_core::{KeyDeferral, PartitionSlot};
 use keyway_offsets::KeySelector;
 
 use crate::support::{Fixture, pool};

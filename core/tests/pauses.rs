@@ -1,8 +1,7 @@
 //! Partitions paused by the user.
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, batches, pinned, pool};
-use keyway_core::internal::Config;
-use keyway_core::{BatchConfig, PartitionSlot, Shape};
+use keyway_core::{BatchConfig, Config, PartitionSlot, Shape};
 
 const SLOT: PartitionSlot = PartitionSlot(0);
 

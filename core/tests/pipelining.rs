@@ -1,7 +1,6 @@
 //! Pipelined outputs: a lane continues at once, completes in order, and is rewound when an output fails.
 
-use keyway_core::PartitionSlot;
-use keyway_core::internal::{Config, Pipelining};
+use keyway_core::{Config, PartitionSlot, Pipelining};
 
 use crate::support::{Fixture, RETRY_DELAY, at, pinned, pool};
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::Config;
-use keyway_core::{BatchConfig, RouteId, Shape};
+use keyway_core::{BatchConfig, Config, RouteId, Shape};
 
 use crate::support::{Fixture, batches, pinned, pool, pool_with_ready_queue};
 

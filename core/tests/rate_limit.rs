@@ -5,8 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::{Fixture, batches, pinned, pool};
-use keyway_core::internal::{Config, RateLimitDecision, RateLimitPolicy, RateLimitScope};
-use keyway_core::{BatchConfig, CommitAnswer, PartitionSlot, Shape, TaskRef, Timestamp};
+use keyway_core::{
+    BatchConfig, CommitAnswer, Config, PartitionSlot, RateLimitDecision, RateLimitPolicy,
+    RateLimitScope, Shape, TaskRef, Timestamp,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -4,9 +4,9 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, batches, pinned, pool};
-use keyway_core::internal::Config;
 use keyway_core::{
-    BatchConfig, CommitAnswer, Exhausted, PartitionSlot, RetryPolicy, Shape, StopCause, Timestamp,
+    BatchConfig, CommitAnswer, Config, Exhausted, PartitionSlot, RetryPolicy, Shape, StopCause,
+    Timestamp,
 };
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Config, MAX_MERGE_WAIT, MergePlace, MergeSettings};
-use keyway_core::{CircuitPolicy, CircuitState, PartitionSlot};
+use keyway_core::{
+    CircuitPolicy, CircuitState, Config, MAX_MERGE_WAIT, MergePlace, MergeSettings, PartitionSlot,
+};
 
 use crate::support::{Fixture, RETRY_DELAY, pinned};
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 use crate::support::{
     COMMIT_BACKOFF, COMMIT_INTERVAL, Fixture, RETRY_DELAY, at, map, pinned, pool,
 };
-use keyway_core::internal::Config;
-use keyway_core::{CommitAnswer, CommitReason, Exhausted, PartitionSlot, RetryPolicy, Verdict};
+use keyway_core::{
+    CommitAnswer, CommitReason, Config, Exhausted, PartitionSlot, RetryPolicy, Verdict,
+};
 use keyway_offsets::{Limits, ThresholdRatio};
 
 const SLOT: PartitionSlot = PartitionSlot(0);

@@ -96,7 +96,6 @@ impl Progress {
 
     /// Returns the key offset that keeps a record incomplete, exactly with every selector. `key` and `header` are as for
     /// [`KeySelector::select`].
-    #[doc(hidden)]
     pub fn deferring_record<'r>(
         &self,
         offset: Offset,

@@ -59,7 +59,6 @@ impl KeySelector {
     }
 
     /// Returns true for [`KeySelector::TenantLanes`].
-    #[doc(hidden)]
     pub fn has_tenants(&self) -> bool {
         matches!(self, Self::TenantLanes { .. })
     }
@@ -81,7 +80,6 @@ impl KeySelector {
     }
 
     /// Returns a record's tenant, if this selector has tenants. The arguments are those of [`KeySelector::select`].
-    #[doc(hidden)]
     pub fn tenant<'r>(
         &self,
         key: Option<&'r [u8]>,
@@ -98,7 +96,6 @@ impl KeySelector {
 
     /// Returns the hash of the key offset that may cover a record. The other arguments are those of
     /// [`KeySelector::select`].
-    #[doc(hidden)]
     #[inline]
     pub fn hash_of_record<'r>(
         &self,
@@ -120,7 +117,6 @@ impl KeySelector {
     }
 
     /// Returns the bits that a tenant's hash has in common with those of its lanes.
-    #[doc(hidden)]
     pub const fn tenant_bits(hash: u64) -> u64 {
         hash & !LANE_BITS
     }

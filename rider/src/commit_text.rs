@@ -240,7 +240,6 @@ impl CommitMap {
     }
 
     /// Returns true if the map has holes or key offsets.
-    #[doc(hidden)]
     pub fn has_holes(&self) -> bool {
         self.has_holes
     }

@@ -2,21 +2,17 @@
 
 mod commit_text;
 mod complete;
-#[doc(hidden)]
 pub mod descriptor;
 mod envelope;
-#[doc(hidden)]
 pub mod ledger;
 mod map_format;
 mod metadata;
-#[doc(hidden)]
 pub mod pruned;
 mod rider;
 mod scrub;
 mod sections;
 mod state;
 // check: soak
-#[doc(hidden)]
 pub mod varint;
 
 pub use commit_text::{

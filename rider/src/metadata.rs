@@ -125,7 +125,6 @@ impl Metadata {
     }
 
     /// Returns the rider for a reader that expects one. Text that can't be decoded may have had one.
-    #[doc(hidden)]
     pub fn expected_rider(&self) -> Rider {
         use DecodeError::{BadCheck, KafkaStreams, TooLarge, TooManyHoles};
         match (&self.rider, &self.map) {

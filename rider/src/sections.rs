@@ -103,7 +103,6 @@ impl Sections {
     }
 
     /// Returns how many bytes one more section may have in a rider of `rider_bytes`, beside sections of these lengths.
-    #[doc(hidden)]
     pub fn max_section_bytes(rider_bytes: usize, others: impl IntoIterator<Item = usize>) -> usize {
         let section_bytes = |len: usize| 1 + varint::len(len as u64) + len;
         let others: usize = others.into_iter().map(section_bytes).sum();

@@ -1,7 +1,6 @@
 //! Admission: decides from a record's header whether it waits for its causes or proceeds to its lane.
 
-use keyway_core::internal::{Mutant, mutated};
-use keyway_core::{Admission, IsComplete};
+use keyway_core::{Admission, IsComplete, Mutant, mutated};
 use keyway_offsets::Offset;
 
 use super::channels::HeaderUpdate;

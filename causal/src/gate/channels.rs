@@ -21,8 +21,7 @@ mod ancestors;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use keyway_core::internal::{Mutant, mutated};
-use keyway_core::{IsComplete, PartitionSlot};
+use keyway_core::{IsComplete, Mutant, PartitionSlot, mutated};
 use keyway_offsets::Offset;
 
 use self::ancestors::{Completions, Descendants};

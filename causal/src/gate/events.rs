@@ -1,7 +1,6 @@
 //! Implements the core's [`Gate`] trait: record and partition events, and the riders that commits must carry.
 
-use keyway_core::internal::{Mutant, mutated};
-use keyway_core::{Admission, Gate, IsComplete, PartitionSlot, Restored};
+use keyway_core::{Admission, Gate, IsComplete, Mutant, PartitionSlot, Restored, mutated};
 use keyway_offsets::Offset;
 
 use super::{CarriesCauses, CausalGate, CausalStop};

@@ -20,8 +20,7 @@ use std::iter;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use keyway_core::PartitionSlot;
-use keyway_core::internal::{Mutant, mutated};
+use keyway_core::{Mutant, PartitionSlot, mutated};
 use keyway_offsets::Offset;
 
 use crate::{Causes, Channel, Position, Shard, TopicId};

@@ -1,7 +1,7 @@
 //! Loads the whole group's commits at each assignment. The commits show how far each partition is complete, which
 //! offsets in other topics the group has seen, and where that causal state was lost.
 
-use keyway_core::internal::{Mutant, mutated};
+use keyway_core::{Mutant, mutated};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
 use keyway_rider::descriptor::StateDescriptor;

@@ -1,7 +1,6 @@
 //! Decides whether a record waits for the ancestors in its lineage, or for its whole stamp.
 
-use keyway_core::internal::{Mutant, mutated};
-use keyway_core::{IsComplete, PartitionSlot};
+use keyway_core::{IsComplete, Mutant, PartitionSlot, mutated};
 use keyway_offsets::{HoleMap, Offset};
 
 use super::CausalGate;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use keyway_core::internal::{Mutant, mutated};
+use keyway_core::{Mutant, mutated};
 
 use super::StampError;
 use crate::Channel;

@@ -25,7 +25,6 @@ pub enum Admission {
 }
 
 /// Returns true if the record at an offset of an assigned partition is complete, or finished and staged.
-#[doc(hidden)]
 pub type IsComplete<'a> = &'a dyn Fn(PartitionSlot, Offset) -> bool;
 
 /// Decides which arriving records have to wait for their causes.
@@ -45,14 +44,12 @@ pub trait Gate<P> {
     ) -> Admission;
 
     /// Event: the partition was read up to `next`, so the offsets without a record below it are complete.
-    #[doc(hidden)]
     #[inline]
     fn read_below(&mut self, slot: PartitionSlot, next: Offset) {
         let _ = (slot, next);
     }
 
     /// Gives the gate access to the hole maps, before [`Gate::next_freed`] is called.
-    #[doc(hidden)]
     #[inline]
     fn recheck(&mut self, is_complete: IsComplete<'_>) {
         let _ = is_complete;
@@ -60,7 +57,6 @@ pub trait Gate<P> {
 
     /// Returns how many records wait for single records only. Unlike other waits, these say nothing about the rest of
     /// their partitions.
-    #[doc(hidden)]
     #[inline]
     fn exact_waits(&self) -> usize {
         0
@@ -158,7 +154,6 @@ pub trait Gate<P> {
     }
 
     /// Returns the next partition whose rider has gained an entry, which leaves less space for its hole map.
-    #[doc(hidden)]
     #[inline]
     fn next_grown_rider(&mut self) -> Option<PartitionSlot> {
         None

@@ -15,7 +15,6 @@ macro_rules! mutants {
         #[cfg(feature = "mutants")]
         impl Mutant {
             /// The mutants of all lists.
-            #[doc(hidden)]
             pub const EVERY: &'static [Mutant] = &[$($(Mutant::$name,)+)+];
 
             $(#[$list_doc] pub const $list: &'static [Mutant] = &[$(Mutant::$name),+];)+

@@ -31,7 +31,6 @@ pub struct Counters {
     /// Records that were shed because a newer one of their key was waiting.
     pub superseded: u64,
     /// Records that a filter has excluded.
-    #[doc(hidden)]
     pub filtered: u64,
     /// Records whose last attempt failed.
     pub exhausted: u64,
@@ -97,7 +96,6 @@ pub struct PartitionStatus {
     /// True if fetching is paused.
     pub paused: bool,
     /// True if fetching is paused only until the buffers are next refilled.
-    #[doc(hidden)]
     pub awaits_refill: bool,
     /// True if fetching is paused because the next records are delayed.
     pub paused_by_delay: bool,
@@ -147,16 +145,12 @@ pub struct RouteStatus {
     /// The number of workers that are retired but still have records.
     pub leaving: usize,
     /// True if `circuit` is open only because every call is rejected as overloaded.
-    #[doc(hidden)]
     pub is_fully_rejected: bool,
     /// True if records repeat their last attempt, because nothing has succeeded since they first failed.
-    #[doc(hidden)]
     pub is_rationing: bool,
     /// The number of degraded lanes that wait for the bulkhead.
-    #[doc(hidden)]
     pub suspects: usize,
     /// The number of tenants for which state is kept, if the route has tenants.
-    #[doc(hidden)]
     pub tenants_in_trouble: Option<usize>,
 }
 

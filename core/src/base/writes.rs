@@ -98,7 +98,6 @@ pub struct Staged<P> {
 
 impl<P> Staged<P> {
     /// Returns false if the broker can reject nothing of the record. It may still keep its payload for a rerun.
-    #[doc(hidden)]
     pub fn has_writes(&self) -> bool {
         self.bytes > 0 || matches!(self.carried, Carried::Letter { .. })
     }

@@ -297,7 +297,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Event: the partition's last fetch has reported this log end offset. It tells a backlog from live traffic.
-    #[doc(hidden)]
     pub fn log_end_fetched(&mut self, slot: PartitionSlot, log_end: Offset, now: Timestamp) {
         let partition = &mut self.partitions[slot.index()];
         partition.fetch.log_end = Some(log_end);
@@ -325,7 +324,6 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Calls `visit` with the payload of each long-lived record: a record that waits in the core and had already
     /// arrived at the previous call.
-    #[doc(hidden)]
     pub fn for_each_long_lived(&mut self, mut visit: impl FnMut(&mut P)) {
         self.lanes.for_each(|lane| {
             for waiting in lane.returned.iter_mut().chain(&mut lane.waiting) {

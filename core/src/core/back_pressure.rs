@@ -20,13 +20,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Like [`Core::is_full`], but steady while polls keep topping up the buffers.
-    #[doc(hidden)]
     pub fn is_nearly_full(&self) -> bool {
         self.buffers.are_nearly_full() && !self.waits_for_unfetched_records()
     }
 
     /// Returns true if the buffers are far beyond their limit, so that even single records should be rare.
-    #[doc(hidden)]
     pub fn is_overdrawn(&self) -> bool {
         self.buffers.are_overdrawn()
     }
@@ -52,7 +50,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns how many records to fetch so that they fit without a pause.
-    #[doc(hidden)]
     pub fn max_records_to_fetch(&self) -> usize {
         self.buffers.max_records_to_fetch()
     }

@@ -75,7 +75,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns what has cut most of a route's recent batches, and the size of the last one.
-    #[doc(hidden)]
     pub fn batch_limit(&self, route: RouteId, now: Timestamp) -> Option<(BatchLimit, usize)> {
         let state = &self.routes[route.index()];
         state.batching.limit(state.batch_wait(), now)

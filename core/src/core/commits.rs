@@ -87,7 +87,6 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Forces a redundant commit of one partition, to test whether the broker accepts commits. Does nothing if a
     /// partition has something to commit anyway.
-    #[doc(hidden)]
     pub fn force_commit(&mut self, now: Timestamp) {
         if self.partitions.iter().any(Partition::is_dirty) {
             return;
@@ -109,14 +108,12 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Commits the partition even if it stays idle, because a section of its stored rider is out of date.
-    #[doc(hidden)]
     pub fn rewrite_rider(&mut self, slot: PartitionSlot) {
         self.partitions[slot.index()].rider.require_rewrite();
         self.commits.mark_changed();
     }
 
     /// Withholds the commits of a partition that has not started, until [`Core::release_commits`]. A consistent cut waits too.
-    #[doc(hidden)]
     pub fn withhold_commits(&mut self, slot: PartitionSlot) {
         self.partitions[slot.index()]
             .committed
@@ -124,7 +121,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Undoes [`Core::withhold_commits`].
-    #[doc(hidden)]
     pub fn release_commits(&mut self, slot: PartitionSlot, now: Timestamp) {
         let committed = &mut self.partitions[slot.index()].committed;
         if committed.is_withheld() {
@@ -134,7 +130,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Plans no more commits, not even the final one, because they could store wrong results.
-    #[doc(hidden)]
     pub fn end_commits(&mut self) {
         self.commits.has_ended = true;
     }
@@ -188,7 +183,6 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Event: the rider supplier has succeeded or failed for one partition of the plan in flight. After a failure it is
     /// called again with backoff, even if the partition stays idle. Call this before the plan's response is applied.
-    #[doc(hidden)]
     pub fn supplier_finished(&mut self, part: &PartitionAnswer, has_failed: bool, now: Timestamp) {
         let partition = &mut self.partitions[part.slot.index()];
         if partition.is_current(part.epoch) {
@@ -203,7 +197,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Event: the partition's rider state adds `bytes` to the rider. From now on the hole map leaves space for it, and no commit
     /// is planned in which it would not fit. Call this with the restored rider, and before the response to each plan that has
     /// encoded the state.
-    #[doc(hidden)]
     pub fn state_measured(&mut self, slot: PartitionSlot, bytes: usize, now: Timestamp) {
         let partition = &mut self.partitions[slot.index()];
         partition.rider.record_state_size(bytes);
@@ -295,7 +288,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the next offset that the group consumer has to fetch.
-    #[doc(hidden)]
     pub fn position(&self, slot: PartitionSlot) -> Offset {
         self.partitions[slot.index()].tracker.next()
     }
@@ -307,7 +299,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the whole of [`Core::map`], with the offsets of deferred keys.
-    #[doc(hidden)]
     pub fn progress(&self, slot: PartitionSlot) -> Progress {
         self.partitions[slot.index()].progress()
     }

@@ -25,7 +25,6 @@ use crate::state::partition::Phase;
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: a worker reports results. On a pinned worker, its `done` oldest records have succeeded without outputs or
     /// state updates, and `report` lists those after them. Returns the report's emptied vector for reuse.
-    #[doc(hidden)]
     pub fn reported(
         &mut self,
         report: WorkerReport<P>,

@@ -251,7 +251,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the partitions because of which records start in waves.
-    #[doc(hidden)]
     pub fn crash_loops(&self) -> Vec<CrashLoop> {
         let partitions = PartitionSlot::range(self.partitions.len()).zip(&self.partitions);
         let affected = partitions.filter(|(_, partition)| {
@@ -272,7 +271,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the records with which several outages of their route's dependency have begun.
-    #[doc(hidden)]
     pub fn crash_suspects(&self) -> impl Iterator<Item = (PartitionSlot, Offset)> {
         self.routes
             .iter()

@@ -10,7 +10,6 @@ use crate::steps::deferral::reads::DeletedRecords;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Grants or withdraws an assignment's permit to defer keys, if its route needs one.
-    #[doc(hidden)]
     pub fn permit_deferral(&mut self, slot: PartitionSlot, is_permitted: bool) {
         let rule = &mut self.partitions[slot.index()].deferred.rule;
         match *rule {
@@ -24,14 +23,12 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the partitions that have deferred keys, or had some a moment ago.
-    #[doc(hidden)]
     pub fn slots_with_deferred_keys(&self) -> impl ExactSizeIterator<Item = PartitionSlot> {
         self.deferral.slots()
     }
 
     /// Returns the next read for the catch-up consumer, if one is due. Pass it to [`Core::catch_up_finished`]
     /// before the next call.
-    #[doc(hidden)]
     pub fn next_catch_up(&mut self, now: Timestamp) -> Option<CatchUp<P>> {
         if self.draining || self.leases.is_halted() {
             return None;
@@ -40,7 +37,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Event: a catch-up read has ended, however far it came. One without progress is retried after a backoff.
-    #[doc(hidden)]
     pub fn catch_up_finished(&mut self, read: CatchUp<P>, now: Timestamp) {
         let slot = read.slot();
         self.deferral_handler().apply_read(read, now);
@@ -49,7 +45,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Event: the partition's log starts at `log_start`. Returns the unread records that are lost.
-    #[doc(hidden)]
     pub fn log_start_reached(
         &mut self,
         slot: PartitionSlot,
@@ -62,13 +57,11 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns the exact number of records that were found to be deleted since the last call. A key adds one at first,
     /// and the rest when it has read its remaining records.
-    #[doc(hidden)]
     pub fn take_deleted_records(&mut self) -> u64 {
         std::mem::take(&mut self.deferral.deleted_records)
     }
 
     /// Defers a lane's key, or lets it rejoin, if that is safe. For the simulator, which bypasses the policy.
-    #[doc(hidden)]
     pub fn toggle_deferral(&mut self, slot: PartitionSlot, lane: LaneId, now: Timestamp) {
         if self.partitions[slot.index()].deferred.contains(lane) {
             self.deferral_handler().rejoin(slot, lane);

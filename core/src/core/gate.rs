@@ -37,7 +37,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Releases the records that the gate has unblocked.
-    #[doc(hidden)]
     pub fn poll_gate(&mut self, now: Timestamp) {
         if self.release_unblocked(now) {
             self.dispatch_all(now);

@@ -8,7 +8,6 @@ use crate::state::route::merge::Merge;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: a barrier has ended, with a result for each of its partitions that is assigned.
-    #[doc(hidden)]
     pub fn upstream_caught_up(
         &mut self,
         barriers: &[(PartitionSlot, UpstreamBarrier)],
@@ -21,7 +20,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the merged partitions whose next records the others wait for, and since when.
-    #[doc(hidden)]
     pub fn awaited_merge_inputs(&self) -> impl Iterator<Item = (PartitionSlot, Timestamp)> {
         let merges = self.routes.iter().filter_map(Route::merge);
         merges.flat_map(Merge::awaited_inputs).filter(|(slot, _)| {

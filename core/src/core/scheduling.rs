@@ -127,7 +127,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Sets the number of a route's hanging calls. That many extra calls are allowed beyond its concurrency.
-    #[doc(hidden)]
     pub fn set_extra_concurrency(&mut self, route: RouteId, calls: u32, now: Timestamp) {
         self.routes[route.index()].set_extra_concurrency(calls);
         self.resize(route, now);
@@ -139,7 +138,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Sets the rate limiter; `None` for no limit. Delays in progress are kept.
-    #[doc(hidden)]
     pub fn set_rate_limiter(&mut self, limiter: Option<Box<dyn RateLimitPolicy<P> + Send>>) {
         let is_new = limiter.is_some() && !self.rate_limiter.is_enabled();
         self.rate_limiter.replace(limiter);
@@ -158,13 +156,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns how many calls a route may have in flight, including those that replace hanging calls.
-    #[doc(hidden)]
     pub fn concurrency(&self, route: RouteId) -> u32 {
         self.routes[route.index()].concurrency()
     }
 
     /// Returns by how many records a route's pool exceeds its concurrency.
-    #[doc(hidden)]
     pub fn lookahead(&self, route: RouteId) -> usize {
         let state = &self.routes[route.index()];
         state.pool.records.saturating_sub(state.concurrency()) as usize

@@ -26,13 +26,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns true if the partition's current assignment has a record that is in a call, or queued for one.
-    #[doc(hidden)]
     pub fn has_records_at_workers(&self, slot: PartitionSlot) -> bool {
         self.partitions[slot.index()].in_flight > 0
     }
 
     /// Returns true if the partition's current assignment has an output or a dead letter in flight.
-    #[doc(hidden)]
     pub fn has_writes_in_flight(&self, slot: PartitionSlot) -> bool {
         let partition = &self.partitions[slot.index()];
         partition.outputs_in_flight > 0 || partition.dead_letters_in_flight > 0
@@ -64,7 +62,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns true if a record waits only for a worker, or for a limit of its route.
-    #[doc(hidden)]
     pub fn has_ready_records(&self) -> bool {
         self.routes.iter().any(|route| route.has_waiting_lanes())
     }
@@ -84,7 +81,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the first offsets of the partition's lanes that wait only for their turn, in the order of service.
-    #[doc(hidden)]
     pub fn ready_offsets(&self, slot: PartitionSlot) -> impl Iterator<Item = Offset> {
         let partition = &self.partitions[slot.index()];
         let ready = partition
@@ -97,7 +93,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the first records of each tenant's lanes that wait only for its turn, beginning with the next one.
-    #[doc(hidden)]
     pub fn records_by_tenant(&self, route: RouteId) -> Vec<Vec<(PartitionSlot, Offset)>> {
         let first = |index| Some((self.lanes.get(index).slot, self.lanes.get(index).front()?));
         let tenants = self.routes[route.index()].queue.tenants.iter();
@@ -107,7 +102,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the first records of the route's lanes that wait for the turn of their split batch, in order.
-    #[doc(hidden)]
     pub fn split_records(&self, route: RouteId) -> impl Iterator<Item = (PartitionSlot, Offset)> {
         let lanes = self.routes[route.index()].batching.split_lanes.iter();
         lanes
@@ -127,7 +121,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns true if transactions are as large as the output capacity allows, and records wait because of that.
-    #[doc(hidden)]
     pub fn are_transactions_full(&self) -> bool {
         let is_largest = |bytes| bytes >= self.buffer_config.output_bytes / 2;
         self.is_transactional()
@@ -151,7 +144,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns a worker that has records queued behind a slow attempt, as decided by `is_slow`.
-    #[doc(hidden)]
     pub fn find_backlogged_worker(
         &self,
         is_slow: impl Fn(RouteId, WorkerIndex) -> bool,
@@ -161,7 +153,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns true if some worker has records queued behind the running one.
-    #[doc(hidden)]
     pub fn has_backlogged_worker(&self) -> bool {
         self.backlogged_workers().next().is_some()
     }
@@ -180,7 +171,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns the number of the next attempt of a record that waits in the core. For the simulator.
-    #[doc(hidden)]
     pub fn next_attempt(&self, slot: PartitionSlot, offset: Offset) -> Option<u32> {
         let lanes = self.lanes.iter().filter(|lane| lane.slot == slot);
         let mut waiting = lanes.flat_map(|lane| lane.waiting.iter().chain(&lane.returned));
@@ -207,7 +197,6 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Takes the non-empty statistics of each partition slot. Also call this before [`Core::free_slots`], or the
     /// statistics are attributed to the slot's next partition.
-    #[doc(hidden)]
     pub fn take_partition_stats(
         &mut self,
     ) -> impl Iterator<Item = (PartitionSlot, PartitionStats)> + '_ {
@@ -218,7 +207,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// handler calls hang.
     ///
     /// The cost grows with the lanes and the records at workers, and not with the records that wait.
-    #[doc(hidden)]
     pub fn lane_snapshot(
         &self,
         hanging: &BTreeSet<(PartitionSlot, Offset)>,
@@ -230,7 +218,6 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns [`Core::status`] and [`Core::lane_snapshot`] for bounded work. With very many lanes, the lane figures are
     /// from the last complete `scan`.
-    #[doc(hidden)]
     pub fn periodic_status(
         &self,
         scan: &mut LaneScan,

@@ -88,14 +88,12 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Event: writes are permanently disabled for this member. Finished records without outputs are still committed, up
     /// to the first record with outputs. [`Core::is_settled`] is true for a partition when only uncommittable records
     /// remain.
-    #[doc(hidden)]
     pub fn disable_writes(&mut self) {
         self.staging.disable_writes();
     }
 
     /// Event: the transaction in flight has ended. The records that are no longer needed are left in `end`. Freeing
     /// them takes milliseconds, so the caller should start the next transaction first.
-    #[doc(hidden)]
     pub fn transaction_ended(&mut self, end: &mut TransactionEnd<P>, now: Timestamp) {
         let TransactionEnd {
             finished,

@@ -44,7 +44,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Event: the broker has acknowledged all outputs of these records, which makes them complete.
-    #[doc(hidden)]
     pub fn outputs_written(
         &mut self,
         acks: impl IntoIterator<Item = Acknowledged<P>>,

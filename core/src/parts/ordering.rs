@@ -62,7 +62,6 @@ impl LaneNames {
 
     /// Returns the lane of the key with this [stable hash](KeySelector::hash). Keys whose hashes collide share a key
     /// offset, so they must share a lane.
-    #[doc(hidden)]
     #[inline]
     pub fn hashed(&self, slot: PartitionSlot, hash: u64) -> LaneId {
         self.hash_parts((slot.0, 0_u8, hash))

@@ -246,10 +246,8 @@ pub struct PartitionStats {
     #[doc(alias = "skipped after failure")]
     pub passed_over: u64,
     /// Records that expired.
-    #[doc(hidden)]
     pub expired: u64,
     /// Records that a filter has excluded.
-    #[doc(hidden)]
     pub filtered: u64,
     /// Attempts that ended with an error.
     pub failed: u64,

@@ -14,7 +14,6 @@ use crate::state::partition::Phase;
 
 /// A scan of the lanes that continues from one status to the next.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct LaneScan {
     cursor: usize,
     /// What the slices before the cursor have found.

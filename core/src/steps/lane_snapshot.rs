@@ -40,7 +40,6 @@ pub struct LaneSnapshot {
     /// The longest lanes whose first record has not failed, the longest first.
     pub longest: Vec<LongLane>,
     /// The tenants in trouble, the worst first, and then the largest of the others.
-    #[doc(hidden)]
     pub tenants: Vec<TenantStatus>,
 }
 
@@ -79,19 +78,14 @@ pub struct PartitionSurvey {
     /// The error of a record that waits for an unavailable dependency.
     pub unavailable: Option<Arc<str>>,
     /// The age of the oldest incomplete record that was received, unless its timestamp is missing or in 1970.
-    #[doc(hidden)]
     pub oldest_age: Option<Duration>,
     /// The same among the records of deferred keys.
-    #[doc(hidden)]
     pub oldest_deferred_age: Option<Duration>,
     /// True if a record of this assignment had a timestamp in 1970.
-    #[doc(hidden)]
     pub has_timestamp_in_1970: bool,
     /// The records that were received and are not at a worker, with those of deferred keys that are left in the log.
-    #[doc(hidden)]
     pub waits: Waits,
     /// The error of a waiting record whose last call was rejected as overloaded.
-    #[doc(hidden)]
     pub overloaded: Option<Arc<str>>,
 }
 

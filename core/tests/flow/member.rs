@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use keyway_core::internal::{
-    Action, CatchUp, Config, FailureCause, KeyDeferral, Next, Pushback, QueueWorker, ReadyQueue,
-    RouteSettings, TaskResult, TimedResult, WorkerReport,
-};
 use keyway_core::{
-    Arrival, BatchConfig, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
-    Core, Epoch, LaneNames, PartitionAnswer, PartitionSlot, Restored, RetryPolicy, RouteId,
-    SLOW_ATTEMPT, Shape, Task, Timestamp, Verdict, Work, WorkerIndex,
+    Action, Arrival, BatchConfig, BufferConfig, CatchUp, CommitAnswer, CommitConfig,
+    CommitFinished, CommitPlan, Config, Core, Epoch, FailureCause, KeyDeferral, LaneNames, Next,
+    PartitionAnswer, PartitionSlot, Pushback, QueueWorker, ReadyQueue, Restored, RetryPolicy,
+    RouteId, RouteSettings, SLOW_ATTEMPT, Shape, Task, TaskResult, TimedResult, Timestamp, Verdict,
+    Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{KeySelector, Limits, Offset};
 use keyway_rider::{CommitMap, Offer, Rider};

@@ -27,7 +27,7 @@ pub(super) struct Record {
     pub(super) class: Class,
 }
 
-impl keyway_core::internal::Prefetch for Record {}
+impl keyway_core::Prefetch for Record {}
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Class {

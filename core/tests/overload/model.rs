@@ -64,7 +64,7 @@ pub(super) struct Record {
     pub(super) response: Response,
 }
 
-impl keyway_core::internal::Prefetch for Record {}
+impl keyway_core::Prefetch for Record {}
 
 /// One record's part in a finished call.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 
 use std::panic::catch_unwind;
 
-use keyway_core::internal::{Mutant, mutate};
+use keyway_core::{Mutant, mutate};
 
 use super::{batches, crashes, liveness};
 use crate::priority;

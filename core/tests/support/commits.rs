@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Speed, TransactionEnd};
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Gate, PartitionAnswer, Verdict};
+use keyway_core::{
+    CommitAnswer, CommitFinished, CommitPlan, Gate, PartitionAnswer, Speed, TransactionEnd, Verdict,
+};
 use keyway_offsets::HoleMap;
 use keyway_rider::{CommitMap, Offer};
 

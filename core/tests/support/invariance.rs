@@ -5,8 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{Config, Filter, RateLimitDecision, RateLimitPolicy};
-use keyway_core::{Core, Exhausted, OpenGate, TaskRef, Timestamp};
+use keyway_core::{
+    Config, Core, Exhausted, Filter, OpenGate, RateLimitDecision, RateLimitPolicy, TaskRef,
+    Timestamp,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Change {
@@ -43,7 +45,7 @@ pub(crate) fn changed_core<P>(change: Option<Change>, mut config: Config<P>) -> 
         Some(Change::IdleRoute) => config.routes.push(config.routes[0].clone()),
         _ => {}
     }
-    let mut core = Core::with_config(config, Arc::default(), OpenGate, Timestamp::ZERO);
+    let mut core = Core::new(config, Arc::default(), OpenGate, Timestamp::ZERO);
     if change == Some(Change::Rate) {
         core.set_rate_limiter(Some(Box::new(NoLimit)));
     }

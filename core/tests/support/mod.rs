@@ -13,11 +13,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{Action, Config, CrashEvent, MergePlace};
 use keyway_core::{
-    Arrival, CircuitState, CommitPlan, Core, DeadLetter, Epoch, Gate, KeepAlive, LaneIndex,
-    LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending, Staged,
-    StopCause, Task, Timestamp, Work, WorkerIndex,
+    Action, Arrival, CircuitState, CommitPlan, Config, Core, CrashEvent, DeadLetter, Epoch, Gate,
+    KeepAlive, LaneIndex, LaneNames, Leases, MergePlace, OpenGate, Ordering, PartitionSlot,
+    Restored, RouteId, Sending, Staged, StopCause, Task, Timestamp, Work, WorkerIndex,
 };
 use keyway_offsets::{HoleMap, Offset, OffsetRange};
 use keyway_rider::{Rider, StateCell, StateFault};
@@ -119,7 +118,7 @@ impl<G: Gate<u64>> Fixture<G> {
         let leases = Arc::new(Leases::default());
         let now = Timestamp::from_nanos(1_000_000_000);
         let names = config.lane_names.clone();
-        let mut core = Core::with_config(config, Arc::clone(&leases), gate, now);
+        let mut core = Core::new(config, Arc::clone(&leases), gate, now);
         for _ in 0..partitions {
             core.add_partition(RouteId(0)).expect("a slot");
         }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Config, RouteSettings};
-use keyway_core::{BatchConfig, BufferConfig, CommitConfig, LaneNames, RetryPolicy, Shape};
+use keyway_core::{
+    BatchConfig, BufferConfig, CommitConfig, Config, LaneNames, RetryPolicy, RouteSettings, Shape,
+};
 use keyway_offsets::Limits;
 
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(10);

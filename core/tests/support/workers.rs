@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use keyway_core::internal::{FailureCause, Pushback, TaskResult, WorkerReport};
-use keyway_core::{Gate, RouteId, Task, Verdict, WorkerIndex};
+use keyway_core::{
+    FailureCause, Gate, Pushback, RouteId, Task, TaskResult, Verdict, WorkerIndex, WorkerReport,
+};
 
 use super::Fixture;
 

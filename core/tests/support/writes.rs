@@ -1,7 +1,6 @@
 //! Helpers for dead letters and outputs in flight, and for the broker's responses to them.
 
-use keyway_core::internal::Acknowledged;
-use keyway_core::{Gate, Sending, Verdict};
+use keyway_core::{Acknowledged, Gate, Sending, Verdict};
 
 use super::Fixture;
 

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
-use keyway_core::internal::Symptom;
+use keyway_core::Symptom;
 
 use self::FailureAction as Action;
 use crate::api::displayed::{Displayed, Mark};

@@ -4,8 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::time::Duration;
 
-use keyway_core::ErrorKind;
-use keyway_core::internal::Symptom;
+use keyway_core::{ErrorKind, Symptom};
 use keyway_rider::Update;
 
 use crate::api::decode::Undecodable;

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_core::internal::Acknowledged;
-use keyway_core::{ErrorKind, Sending, TaskRef};
+use keyway_core::{Acknowledged, ErrorKind, Sending, TaskRef};
 
 use crate::api::context::Shared;
 use crate::api::observer::Observer;

@@ -12,11 +12,10 @@ pub(crate) struct RecordFilter {
 
 impl RecordFilter {
     /// Returns `None` if every record runs.
-    pub(crate) fn for_core(&self) -> Option<keyway_core::internal::Filter<Message>> {
+    pub(crate) fn for_core(&self) -> Option<keyway_core::Filter<Message>> {
         let filter = self.clone();
-        (self.skips_tombstones || !self.headers.is_empty()).then(|| {
-            keyway_core::internal::Filter::excluding(move |message| filter.excludes(message))
-        })
+        (self.skips_tombstones || !self.headers.is_empty())
+            .then(|| keyway_core::Filter::excluding(move |message| filter.excludes(message)))
     }
 
     fn excludes(&self, message: &Message) -> bool {

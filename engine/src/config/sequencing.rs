@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::MergePlace;
+use keyway_core::MergePlace;
 
 use crate::kafka::TopicPartition;
 

@@ -1,9 +1,8 @@
 //! Executes the core's actions. This is the engine's only match on them.
 
-use keyway_core::internal::{Action, TransactionEnd};
 use keyway_core::{
-    CommitPlan, DeadLetter, PartitionSlot, RouteId, Sending, Staged, Timestamp, Transaction,
-    WorkerIndex,
+    Action, CommitPlan, DeadLetter, PartitionSlot, RouteId, Sending, Staged, Timestamp,
+    Transaction, TransactionEnd, WorkerIndex,
 };
 use keyway_rider::descriptor::StateDescriptor;
 

@@ -3,9 +3,8 @@
 use std::hash::{BuildHasher, RandomState};
 
 use keyway_causal::{CausalConfig, CausalGate};
-use keyway_core::LaneNames;
-use keyway_core::internal::{
-    Config, KeyDeferral, LedgerSetup, MergeSettings, Pipelining, RouteSettings,
+use keyway_core::{
+    Config, KeyDeferral, LaneNames, LedgerSetup, MergeSettings, Pipelining, RouteSettings,
 };
 
 use super::context::Context;

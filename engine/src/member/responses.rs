@@ -1,7 +1,6 @@
 //! Dispatches the cluster's responses and errors to the components that they concern.
 
-use keyway_core::internal::DeletedRecords;
-use keyway_core::{CommitAnswer, CommitFinished, PartitionSlot, Timestamp};
+use keyway_core::{CommitAnswer, CommitFinished, DeletedRecords, PartitionSlot, Timestamp};
 
 use super::Member;
 use super::causal::CausalUpdate;

@@ -12,8 +12,7 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::BatchLimit;
-use keyway_core::{LimitReason, PartitionSlot, RouteId, Timestamp};
+use keyway_core::{BatchLimit, LimitReason, PartitionSlot, RouteId, Timestamp};
 
 pub use self::deferred::DeferredStatus;
 pub(crate) use self::history::{Event, History, SAMPLE_INTERVAL, Sample};

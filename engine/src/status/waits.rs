@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{WaitReason, Waits};
+use keyway_core::{WaitReason, Waits};
 
 use crate::base::runbook;
 

@@ -8,8 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice;
 use std::sync::Arc;
 
-use keyway_core::internal::TaskResult;
-use keyway_core::{Task, TaskRef};
+use keyway_core::{Task, TaskRef, TaskResult};
 
 use super::attempt_result::{AttemptResult, done_verdict};
 use crate::api::context::Shared;

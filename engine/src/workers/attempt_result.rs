@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{FailureCause, Pushback, TaskResult};
-use keyway_core::{ErrorKind, TaskRef, Verdict};
+use keyway_core::{ErrorKind, FailureCause, Pushback, TaskRef, TaskResult, Verdict};
 use keyway_rider::Update;
 
 use crate::api::context::Shared;

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use keyway_core::internal::TaskResult;
-use keyway_core::{Task, TaskRef, Verdict};
+use keyway_core::{Task, TaskRef, TaskResult, Verdict};
 
 use super::attempt::{RetainedRecord, notify_started};
 use super::attempt_result::{AttemptResult, rerunnable_verdict};

@@ -21,8 +21,7 @@ use std::time::Instant;
 
 use ::tokio::runtime::Handle;
 use ::tokio::sync::Notify;
-use keyway_core::internal::ReadyQueue;
-use keyway_core::{RunningCall, Task, TaskRef, Work};
+use keyway_core::{ReadyQueue, RunningCall, Task, TaskRef, Work};
 
 use self::blocking::PoolId;
 use self::calls::CallRegistry;

@@ -13,9 +13,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Select, Sender};
-use keyway_core::internal::{ReadyQueue, TaskResult, WorkerReport};
-use keyway_core::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
-use keyway_core::{SLOW_ATTEMPT, Task, Verdict};
+use keyway_core::{
+    PartitionSlot, ReadyQueue, RouteId, SLOW_ATTEMPT, Task, TaskResult, Timestamp, Verdict,
+    WorkerIndex, WorkerReport,
+};
 
 use super::batch::BatchResult;
 use super::timings::{Timing, Timings};

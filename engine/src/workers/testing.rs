@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use keyway_core::internal::{FailureCause, Pushback, TaskResult, WorkerReport};
 use keyway_core::{
-    Epoch, LaneIndex, Leases, PartitionSlot, RouteId, Task, TaskRef, Verdict, Work, WorkerIndex,
+    Epoch, FailureCause, LaneIndex, Leases, PartitionSlot, Pushback, RouteId, Task, TaskRef,
+    TaskResult, Verdict, Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::Offset;
 

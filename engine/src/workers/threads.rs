@@ -10,10 +10,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
-use keyway_core::internal::TaskResult;
-use keyway_core::{Epoch, LaneIndex, Timestamp, WorkerIndex};
-use keyway_core::{Item, SLOW_ATTEMPT, WorkQueue};
-use keyway_core::{RunningCall, Task, TaskRef, Work};
+use keyway_core::{
+    Epoch, Item, LaneIndex, RunningCall, SLOW_ATTEMPT, Task, TaskRef, TaskResult, Timestamp, Work,
+    WorkQueue, WorkerIndex,
+};
 
 use super::RouteContext;
 use super::attempt::run_each;

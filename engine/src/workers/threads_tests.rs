@@ -1,7 +1,6 @@
 use std::time::Instant;
 
-use keyway_core::Verdict;
-use keyway_core::internal::WorkerReport;
+use keyway_core::{Verdict, WorkerReport};
 
 use super::*;
 use crate::api::context::Fence;

@@ -142,7 +142,7 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn start(scenario: &Scenario, slots: usize, config: CausalConfig) -> Self {
         let leases = Arc::new(Leases::default());
-        let mut core = Core::with_config(
+        let mut core = Core::new(
             scenario.core.clone(),
             Arc::clone(&leases),
             CausalGate::new(config),

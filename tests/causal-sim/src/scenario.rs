@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Config, RouteSettings};
-use keyway_core::{BufferConfig, CommitConfig, RetryPolicy, RiderSource, Shape};
+use keyway_core::{
+    BufferConfig, CommitConfig, Config, RetryPolicy, RiderSource, RouteSettings, Shape,
+};
 use keyway_offsets::Limits;
 use keyway_sim::driver::Rng;
 

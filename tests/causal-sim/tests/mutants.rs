@@ -3,7 +3,7 @@
 #![cfg(feature = "mutants")]
 
 use keyway_causal_sim::CausalSim;
-use keyway_core::internal::Mutant;
+use keyway_core::Mutant;
 use keyway_sim::driver::mutants::{assert_all_caught, catch};
 
 /// Returns how many of 1,000 seeds must catch a mutant. Each minimum is at most about half of the expected count, so

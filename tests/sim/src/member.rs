@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use keyway_core::internal::{Action, Config, MergeSettings};
 use keyway_core::{
-    Admission, CircuitState, CommitPlan, Core, DeadLetter, Gate, IsComplete, LaneNames, Leases,
-    PartitionSlot, RouteId, Sending, Shape, Staged, TaskRef, Timestamp, WorkerIndex,
+    Action, Admission, CircuitState, CommitPlan, Config, Core, DeadLetter, Gate, IsComplete,
+    LaneNames, Leases, MergeSettings, PartitionSlot, RouteId, Sending, Shape, Staged, TaskRef,
+    Timestamp, WorkerIndex,
 };
 use keyway_offsets::Offset;
 
@@ -186,7 +186,7 @@ impl Member {
         let leases = Arc::new(Leases::default());
         let config = core_config(scenario, seed);
         let lease = config.lease;
-        let core = Core::with_config(config, Arc::clone(&leases), HoldMarkedGate, Timestamp::ZERO);
+        let core = Core::new(config, Arc::clone(&leases), HoldMarkedGate, Timestamp::ZERO);
         let routes = scenario.core.routes.iter();
         let concurrency = routes.map(|route| match route.shape {
             Shape::Pinned { workers } => workers,

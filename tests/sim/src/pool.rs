@@ -1,7 +1,6 @@
 //! A route's pool: the real [`ReadyQueue`], and what its member knows about it.
 
-use keyway_core::internal::{Prefetch, ReadyQueue, WorkerReport};
-use keyway_core::{RouteId, SLOW_ATTEMPT};
+use keyway_core::{Prefetch, ReadyQueue, RouteId, SLOW_ATTEMPT, WorkerReport};
 
 use crate::record::Payload;
 

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use keyway_core::internal::{RateLimitDecision, RateLimitPolicy, RateLimitScope};
-use keyway_core::{PartitionSlot, TaskRef, Timestamp};
+use keyway_core::{
+    PartitionSlot, RateLimitDecision, RateLimitPolicy, RateLimitScope, TaskRef, Timestamp,
+};
 
 /// The minimum interval between two starts under each limit; `None` if that limit is not set.
 #[derive(Clone, Copy, Debug, Default)]

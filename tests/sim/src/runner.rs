@@ -8,10 +8,9 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use keyway_core::internal::{Next, Prefetch, QueueWorker, TaskResult, WorkerReport};
 use keyway_core::{
-    Epoch, Item, LaneIndex, Leases, RouteId, SLOW_ATTEMPT, Task, TaskRef, Timestamp, Verdict,
-    WorkQueue, WorkerIndex,
+    Epoch, Item, LaneIndex, Leases, Next, Prefetch, QueueWorker, RouteId, SLOW_ATTEMPT, Task,
+    TaskRef, TaskResult, Timestamp, Verdict, WorkQueue, WorkerIndex, WorkerReport,
 };
 
 use crate::pool::Pool;

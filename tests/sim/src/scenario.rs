@@ -5,10 +5,9 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use keyway_core::internal::{Config, RouteSettings};
 use keyway_core::{
-    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Exhausted, LetterBound, Ordering,
-    RetryPolicy, RiderSource, RouteId, Shape,
+    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Config, Exhausted, LetterBound,
+    Ordering, RetryPolicy, RiderSource, RouteId, RouteSettings, Shape,
 };
 use keyway_offsets::{DEFAULT_CAP_CHARS, Limits, ThresholdRatio};
 use keyway_rider::MapFormat;

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use keyway_core::internal::Mutant;
+use keyway_core::Mutant;
 use keyway_sim::driver::mutants::{Miss, assert_all_caught, catch};
 use keyway_sim::driver::{Simulation, Summary, Violation};
 use keyway_sim::features::FeatureSim;

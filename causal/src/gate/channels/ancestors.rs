@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
-use keyway_core::internal::{Mutant, mutated};
-use keyway_core::{IsComplete, PartitionSlot};
+use keyway_core::{IsComplete, Mutant, PartitionSlot, mutated};
 use keyway_offsets::{HoleMap, Offset};
 
 use super::{ChannelState, Channels};

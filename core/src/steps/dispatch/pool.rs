@@ -1,6 +1,6 @@
 //! Dispatches runs to a pool. A *run* is consecutive records of one lane, and a lane has one run out at a time.
 //!
-//! A pool with a [`ReadyQueue`](crate::internal::ReadyQueue) limits its own concurrency, so it also gets a *lookahead*: the
+//! A pool with a [`ReadyQueue`](crate::ReadyQueue) limits its own concurrency, so it also gets a *lookahead*: the
 //! records that its workers will need in the next few milliseconds. Whatever must stop records from starting *recalls*
 //! them: a pause, a revoke, a stop, an expired lease, an opening circuit breaker or a new rate limit.
 

@@ -3,8 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyway_core::internal::{OverloadHooks, PayloadAccessors, Prefetch};
-use keyway_core::{AttemptError, ErrorKind};
+use keyway_core::{AttemptError, ErrorKind, OverloadHooks, PayloadAccessors, Prefetch};
 use keyway_offsets::KeySelector;
 
 use crate::api::context::Shared;

@@ -1,7 +1,6 @@
 //! The reads of the catch-up consumer, which reads the log again for deferred keys.
 
-use keyway_core::Arrival;
-use keyway_core::internal::CatchUp;
+use keyway_core::{Arrival, CatchUp};
 use keyway_offsets::Offset;
 
 use crate::api::record::Message;

@@ -1,7 +1,8 @@
 //! Commits, keep-alives and transactions, and their results.
 
-use keyway_core::internal::TransactionEnd;
-use keyway_core::{CommitAnswer, CommitPlan, KeepAlive, TaskRef, Timestamp, Transaction};
+use keyway_core::{
+    CommitAnswer, CommitPlan, KeepAlive, TaskRef, Timestamp, Transaction, TransactionEnd,
+};
 
 use crate::api::dead_letters::{DeadLetters, Origin};
 use crate::api::record::Message;

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_core::internal::Acknowledged;
-use keyway_core::{DeadLetter, Sending, TaskRef};
+use keyway_core::{Acknowledged, DeadLetter, Sending, TaskRef};
 
 use crate::api::dead_letters::{DeadLetters, Origin};
 use crate::api::hooks::SendRequest;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::OverloadPolicy;
-use keyway_core::{Adaptive, BatchConfig, Exhausted, Ordering};
+use keyway_core::{Adaptive, BatchConfig, Exhausted, Ordering, OverloadPolicy};
 
 use super::{
     DEFAULT_CONCURRENCY, DEFAULT_REPLACE_STUCK, DEFAULT_STUCK_AFTER, HandlerRequirements, LaneRule,

@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{FailureCause, LaneSnapshot, Pushback, WorkerReport};
-use keyway_core::{Epoch, PartitionSlot, TaskRef, Timestamp, Verdict};
+use keyway_core::{
+    Epoch, FailureCause, LaneSnapshot, PartitionSlot, Pushback, TaskRef, Timestamp, Verdict,
+    WorkerReport,
+};
 use keyway_offsets::Offset;
 
 use crate::api::record::Message;

@@ -1,6 +1,6 @@
 //! Logs which setting keeps a route's batches below their max size, once for each route and setting.
 
-use keyway_core::internal::BatchLimit;
+use keyway_core::BatchLimit;
 
 use crate::base::runbook;
 use crate::base::setting_names::Advice;

@@ -1,7 +1,6 @@
 //! The problems and log lines of records that crash the member or a dependency.
 
-use keyway_core::internal::CrashEvent;
-use keyway_core::{PartitionSlot, Timestamp};
+use keyway_core::{CrashEvent, PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
 use crate::base::runbook;

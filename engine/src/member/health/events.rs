@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use keyway_core::Timestamp;
-use keyway_core::internal::WaitReason;
+use keyway_core::{Timestamp, WaitReason};
 
 use crate::member::context::Context;
 use crate::status::health::NotReady;

@@ -31,10 +31,9 @@ mod waits;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{LaneScan, LaneSnapshot};
 use keyway_core::{
-    CircuitState, CommitAnswer, CommitFinished, Durations, PartitionAnswer, PartitionSlot, RouteId,
-    Timestamp,
+    CircuitState, CommitAnswer, CommitFinished, Durations, LaneScan, LaneSnapshot, PartitionAnswer,
+    PartitionSlot, RouteId, Timestamp,
 };
 
 use self::batch_limits::BatchLimitLog;

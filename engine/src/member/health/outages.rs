@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::Timestamp;
-use keyway_core::internal::LaneSnapshot;
+use keyway_core::{LaneSnapshot, Timestamp};
 
 use crate::base::error_text::shown_error;
 use crate::status::snapshot::{Status, Trouble, TroubleKind};

@@ -10,8 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::LaneSnapshot;
-use keyway_core::{PartitionSurvey, Timestamp};
+use keyway_core::{LaneSnapshot, PartitionSurvey, Timestamp};
 
 use crate::base::runbook;
 use crate::cluster::retention::Retention;

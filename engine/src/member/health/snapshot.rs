@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway_core::internal::LaneSnapshot;
-use keyway_core::{PartitionSlot, Timestamp};
+use keyway_core::{LaneSnapshot, PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
 use super::MemberView;

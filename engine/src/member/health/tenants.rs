@@ -1,7 +1,6 @@
 //! The status of tenants, and the problems of those whose circuit breaker is open.
 
-use keyway_core::Timestamp;
-use keyway_core::internal::TenantHealth;
+use keyway_core::{TenantHealth, Timestamp};
 
 use crate::api::record::shown_key;
 use crate::base::error_text::shown_error;
@@ -10,7 +9,7 @@ use crate::status::snapshot::{TenantStatus, Trouble, TroubleKind};
 
 /// Converts the core's status of a tenant. Its name is kept only if keys are shown.
 pub(super) fn tenant_status(
-    tenant: &keyway_core::internal::TenantStatus,
+    tenant: &keyway_core::TenantStatus,
     cx: &Context,
     now: Timestamp,
 ) -> TenantStatus {

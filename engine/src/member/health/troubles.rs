@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use keyway_core::internal::LaneSnapshot;
-use keyway_core::{Exhausted, FailingLane, NextAttempt, RouteId, Timestamp};
+use keyway_core::{Exhausted, FailingLane, LaneSnapshot, NextAttempt, RouteId, Timestamp};
 use keyway_offsets::Offset;
 
 use super::causes::BlockingCauses;

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::Timestamp;
-use keyway_core::internal::PartitionStats;
+use keyway_core::{PartitionStats, Timestamp};
 
 use crate::base::error_text::shown_error;
 use crate::member::slots::Slots;

@@ -6,8 +6,9 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use keyway_core::internal::{LaneSnapshot, WaitReason, Waits};
-use keyway_core::{Ordering, PartitionSlot, PartitionSurvey, Timestamp};
+use keyway_core::{
+    LaneSnapshot, Ordering, PartitionSlot, PartitionSurvey, Timestamp, WaitReason, Waits,
+};
 
 use crate::base::error_text::shown_error;
 use crate::config::key_isolation::Deferral;

@@ -1,8 +1,9 @@
 //! Gives a partition to the core and the commit threads, moves it, and takes it back. `member/assignments.rs` has the order of
 //! all components' steps.
 
-use keyway_core::internal::MergePlace;
-use keyway_core::{CommitFinished, Epoch, PartitionSlot, Restored, RiderSource, Timestamp};
+use keyway_core::{
+    CommitFinished, Epoch, MergePlace, PartitionSlot, Restored, RiderSource, Timestamp,
+};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
 

@@ -5,8 +5,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use keyway_core::PartitionSlot;
-use keyway_core::internal::DeletedRecords;
+use keyway_core::{DeletedRecords, PartitionSlot};
 use keyway_offsets::{HoleMap, Offset, Progress};
 
 use super::Partitions;

@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use keyway_core::internal::DeletedRecords;
-use keyway_core::{PartitionSlot, Timestamp};
+use keyway_core::{DeletedRecords, PartitionSlot, Timestamp};
 use keyway_offsets::{Offset, Progress};
 
 use crate::api::errors::stop::StopReason;

@@ -26,8 +26,9 @@ use governor::middleware::NoOpMiddleware;
 use governor::nanos::Nanos;
 use governor::state::{InMemoryState, NotKeyed};
 use governor::{NotUntil, RateLimiter};
-use keyway_core::internal::{RateLimitDecision, RateLimitPolicy, RateLimitScope};
-use keyway_core::{Epoch, LaneNames, TaskRef, Timestamp};
+use keyway_core::{
+    Epoch, LaneNames, RateLimitDecision, RateLimitPolicy, RateLimitScope, TaskRef, Timestamp,
+};
 
 use self::keyed::{KeyLimiter, TenantLimiter};
 use crate::api::record::Message;

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::Timestamp;
-use keyway_core::internal::{MAX_MERGE_WAIT, MergePlace, UpstreamBarrier};
+use keyway_core::{MAX_MERGE_WAIT, MergePlace, Timestamp, UpstreamBarrier};
 use keyway_offsets::Offset;
 
 use super::Stages;

@@ -15,8 +15,7 @@ mod standalone;
 
 use std::sync::Arc;
 
-use keyway_core::internal::Prefetch as _;
-use keyway_core::{Carried, RouteId, Staged, Timestamp};
+use keyway_core::{Carried, Prefetch as _, RouteId, Staged, Timestamp};
 
 use self::commit_hooks::CommitHooks;
 use self::commits::CommitWaiter;

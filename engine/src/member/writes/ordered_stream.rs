@@ -13,8 +13,7 @@ mod overdue;
 use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
-use keyway_core::internal::Acknowledged;
-use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
+use keyway_core::{Acknowledged, Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
 use keyway_offsets::Offset;
 use slab::Slab;
 

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use keyway_core::Exhausted;
-use keyway_core::internal::{MAX_TENANTS_IN_TROUBLE, TenantHealth, WaitReason};
+use keyway_core::{Exhausted, MAX_TENANTS_IN_TROUBLE, TenantHealth, WaitReason};
 use serde_json::{Value, json};
 
 use crate::config::circuit_breaker::CircuitStatus;

@@ -4,8 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::WaitReason;
-use keyway_core::{Counters, Timestamp};
+use keyway_core::{Counters, Timestamp, WaitReason};
 
 use super::topics::TopicMetrics;
 use crate::api::causal_status::CausalStatus;

@@ -5,8 +5,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::PartitionStats;
-use keyway_core::{Durations, RouteId, Timestamp};
+use keyway_core::{Durations, PartitionStats, RouteId, Timestamp};
 
 use crate::base::metrics::names::*;
 use crate::base::metrics::registry::{remove, series};

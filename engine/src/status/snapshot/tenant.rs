@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::TenantHealth;
+use keyway_core::TenantHealth;
 
-/// A tenant that is in trouble, or among the largest. See [`keyway_core::internal::TenantStatus`].
+/// A tenant that is in trouble, or among the largest. See [`keyway_core::TenantStatus`].
 #[derive(Clone, Debug)]
 pub(crate) struct TenantStatus {
     /// The topic of its route; `None` for the default route.

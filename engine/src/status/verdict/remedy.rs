@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::RouteId;
-use keyway_core::internal::WaitReason;
+use keyway_core::{RouteId, WaitReason};
 
 use super::EVIDENCE_GRACE;
 use super::wording::time;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::LimitReason;
-use keyway_core::internal::WaitReason;
+use keyway_core::{LimitReason, WaitReason};
 
 use super::remedy::remedy;
 use super::wording::{count, rate};

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keyway_core::internal::{Speed, TransactionEnd};
-use keyway_core::{Carried, CommitFinished, DeadLetter, LaneIndex, Staged, Transaction};
+use keyway_core::{
+    Carried, CommitFinished, DeadLetter, LaneIndex, Speed, Staged, Transaction, TransactionEnd,
+};
 
 use super::MemoryCluster;
 use super::interleave::interleave;

@@ -10,8 +10,7 @@ use std::slice;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use keyway_core::internal::{Next, TimedResult};
-use keyway_core::{Task, Timestamp};
+use keyway_core::{Next, Task, TimedResult, Timestamp};
 use tokio::time::{Instant, Sleep};
 
 use super::blocking::PollGuard;

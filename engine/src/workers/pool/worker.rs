@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{Next, QueueWorker, TimedResult};
-use keyway_core::{Running, Task, TaskRef, Timestamp};
+use keyway_core::{Next, QueueWorker, Running, Task, TaskRef, TimedResult, Timestamp};
 
 use super::PoolShared;
 use super::blocking::PoolId;

@@ -1,8 +1,7 @@
 //! Executes the core's actions.
 
 use keyway_causal::CausalStop;
-use keyway_core::internal::Action;
-use keyway_core::{CommitPlan, Work};
+use keyway_core::{Action, CommitPlan, Work};
 
 use crate::bits::BitSet;
 use crate::invariants::{Check, ensure};

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Speed, TransactionEnd};
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnswer};
+use keyway_core::{
+    CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnswer, Speed, TransactionEnd,
+};
 use keyway_offsets::Offset;
 use keyway_rider::{CommitMap, Offer, RiderBytes};
 

@@ -1,7 +1,6 @@
 //! The steps of the group: assignments, revokes, lost partitions, crashes, restarts and operator actions.
 
-use keyway_core::internal::{Mutant, mutated};
-use keyway_core::{CommitReason, PartitionSlot, Restored};
+use keyway_core::{CommitReason, Mutant, PartitionSlot, Restored, mutated};
 use keyway_offsets::{HoleMap, Offset};
 use keyway_rider::{CommitMap, Offer};
 

@@ -2,8 +2,7 @@
 //! acknowledged.
 
 use keyway_causal::{Lineage, Position};
-use keyway_core::Sending;
-use keyway_core::internal::Acknowledged;
+use keyway_core::{Acknowledged, Sending};
 
 use super::Step;
 use super::actions::execute_actions;

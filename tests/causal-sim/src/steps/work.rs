@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{TaskResult, WorkerReport};
-use keyway_core::{Task, TaskRef, Verdict};
+use keyway_core::{Task, TaskRef, TaskResult, Verdict, WorkerReport};
 
 use super::Step;
 use super::actions::execute_actions;

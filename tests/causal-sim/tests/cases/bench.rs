@@ -11,13 +11,12 @@ use keyway_causal::{
     CarriesCauses, CausalConfig, CausalGate, CausalStop, Causes, Channel, GroupPartition, HEADER,
     HeaderValue, LineageValue, Position, StampError, TopicId, find_value,
 };
-use keyway_core::internal::{
-    Acknowledged, Action, Config, RouteSettings, Speed, TaskResult, TransactionEnd, WorkerReport,
-};
 use keyway_core::{
-    Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason,
-    Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan, PartitionSlot, PlanId, Restored,
-    RetryPolicy, RiderSource, RouteId, Sending, Shape, Staged, StopCause, Task, Timestamp, Verdict,
+    Acknowledged, Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished,
+    CommitPlan, CommitReason, Config, Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan,
+    PartitionSlot, PlanId, Restored, RetryPolicy, RiderSource, RouteId, RouteSettings, Sending,
+    Shape, Speed, Staged, StopCause, Task, TaskResult, Timestamp, TransactionEnd, Verdict,
+    WorkerReport,
 };
 use keyway_offsets::{HoleMap, Limits, Offset};
 use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes};
@@ -217,8 +216,7 @@ impl Bench {
             ..Config::default()
         };
         let gate = CausalGate::new(setup.config.clone());
-        let mut core =
-            Core::with_config(config, Arc::new(Leases::default()), gate, Timestamp::ZERO);
+        let mut core = Core::new(config, Arc::new(Leases::default()), gate, Timestamp::ZERO);
         let slots: u32 = setup
             .topics
             .iter()

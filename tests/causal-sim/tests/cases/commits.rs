@@ -2,8 +2,7 @@
 //! only partly stored.
 
 use keyway_causal::{CausalStop, Reading};
-use keyway_core::internal::{Mutant, mutated};
-use keyway_core::{CommitAnswer, StopCause};
+use keyway_core::{CommitAnswer, Mutant, StopCause, mutated};
 
 use crate::bench::{A0, A1, B0, Bench, Committed, a0, at};
 use crate::case;

@@ -1,7 +1,7 @@
 //! Tests undecodable headers and size limits.
 
 use keyway_causal::{CausalStop, StampError};
-use keyway_core::internal::Mutant;
+use keyway_core::Mutant;
 
 use crate::bench::{A0, B0, Bench, Committed, Payload, Setup, a0, causes, x0};
 use crate::case;

@@ -1,6 +1,6 @@
 //! Tests which records the gate holds, and which it lets through.
 
-use keyway_core::internal::Mutant;
+use keyway_core::Mutant;
 
 use crate::bench::{A0, A1, B0, Bench, Committed, Payload, a0, a1, b0};
 use crate::case;

@@ -1,8 +1,7 @@
 //! Tests a gate that follows lineages.
 
 use keyway_causal::{CausalClock, Channel, Reading};
-use keyway_core::PartitionSlot;
-use keyway_core::internal::Mutant;
+use keyway_core::{Mutant, PartitionSlot};
 use keyway_offsets::{HoleMap, OffsetRange};
 
 use crate::bench::{

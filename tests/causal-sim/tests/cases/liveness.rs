@@ -1,6 +1,6 @@
 //! Tests that held records don't block records that may run.
 
-use keyway_core::internal::Mutant;
+use keyway_core::Mutant;
 
 use crate::bench::{A0, A1, B0, Bench, Committed, Setup, a0, a1, b0};
 use crate::case;

@@ -12,7 +12,7 @@ mod rebalance;
 mod stamps;
 mod topics;
 
-use keyway_core::internal::Mutant;
+use keyway_core::Mutant;
 
 /// Runs a test case, and then reruns it under each of `mutants`, where it must fail.
 fn case(mutants: &[Mutant], test: fn()) {
@@ -20,9 +20,9 @@ fn case(mutants: &[Mutant], test: fn()) {
     let _ = mutants;
     #[cfg(feature = "mutants")]
     for mutant in mutants {
-        keyway_core::internal::mutate(Some(*mutant));
+        keyway_core::mutate(Some(*mutant));
         let ended = std::panic::catch_unwind(test);
-        keyway_core::internal::mutate(None);
+        keyway_core::mutate(None);
         assert!(ended.is_err(), "{mutant:?} was not caught");
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the frontier of a partition's new owner after a rebalance.
 
 use keyway_causal::{Causes, Shard, StampError};
-use keyway_core::internal::Mutant;
+use keyway_core::Mutant;
 
 use crate::bench::{A0, A1, B0, Bench, Committed, a0, a1, b0, position, read, x0};
 use crate::case;

@@ -1,7 +1,7 @@
 //! Tests which causes the header of an outgoing record includes.
 
 use keyway_causal::Causes;
-use keyway_core::internal::Mutant;
+use keyway_core::Mutant;
 
 use crate::bench::{A0, A1, B0, Bench, Committed, a0, a1, b0, position, x0};
 use crate::case;

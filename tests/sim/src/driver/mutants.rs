@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::{env, fs};
 
-use keyway_core::internal::{Mutant, mutate};
+use keyway_core::{Mutant, mutate};
 
 use super::{Simulation, run};
 

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Speed, TransactionEnd};
 use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PartitionPlan,
-    PartitionSlot, Staged,
+    PartitionSlot, Speed, Staged, TransactionEnd,
 };
 use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, read};
 

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use keyway_core::internal::CrashEvent;
-use keyway_core::{PartitionSlot, Task, TaskRef, Timestamp};
+use keyway_core::{CrashEvent, PartitionSlot, Task, TaskRef, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::ledger::{CrashMarks, Ledger};
 use keyway_rider::{Rider, Sections};

@@ -1,7 +1,6 @@
 //! One partition's log, which may be compacted, deleted from its start, and truncated by an unclean election.
 
-use keyway_core::internal::Prefetch;
-use keyway_core::{Arrival, LaneId, PartitionSlot};
+use keyway_core::{Arrival, LaneId, PartitionSlot, Prefetch};
 use keyway_offsets::{KeySelector, Offset};
 
 use crate::steps::fetch::offset_of;

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{
-    CatchUp, Config, KeyDeferral, LedgerSetup, PayloadAccessors, Pipelining, RouteSettings,
-};
 use keyway_core::{
-    AttemptError, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, PartitionSlot, Shape,
+    AttemptError, CatchUp, Config, Core, DeadLetter, Epoch, ErrorKind, KeyDeferral, LaneNames,
+    Leases, LedgerSetup, PartitionSlot, PayloadAccessors, Pipelining, RouteSettings, Shape,
     Timestamp,
 };
 use keyway_offsets::Offset;
@@ -74,7 +72,7 @@ impl Member {
             core_config(scenario, kind, seed),
         );
         let (names, gate) = (config.lane_names.clone(), MarkGate::default());
-        let mut core = Core::with_config(config, Arc::clone(&leases), gate, Timestamp::ZERO);
+        let mut core = Core::new(config, Arc::clone(&leases), gate, Timestamp::ZERO);
         let permits = Permits::default();
         if scenario.rate_limits.is_set() {
             let mut limiter = FixedRateLimiter::new(scenario.rate_limits, permits.clone());

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{OverloadHooks, OverloadPolicy, Pushback};
-use keyway_core::{Adaptive, Exhausted, Task};
+use keyway_core::{Adaptive, Exhausted, OverloadHooks, OverloadPolicy, Pushback, Task};
 
 use super::Event;
 use super::log::Record;

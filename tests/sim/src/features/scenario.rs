@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Config, OverloadPolicy, RouteSettings};
 use keyway_core::{
-    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Exhausted, PartitionSlot, RetryPolicy,
-    RiderSource, Shape,
+    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Config, Exhausted, OverloadPolicy,
+    PartitionSlot, RetryPolicy, RiderSource, RouteSettings, Shape,
 };
 use keyway_offsets::{KeySelector, Limits, ThresholdRatio};
 

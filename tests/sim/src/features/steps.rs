@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway_core::internal::TenantHealth;
-use keyway_core::{PartitionSlot, PartitionStatus, Timestamp};
+use keyway_core::{PartitionSlot, PartitionStatus, TenantHealth, Timestamp};
 use keyway_offsets::Offset;
 
 use super::Event;
@@ -169,7 +168,7 @@ impl World {
         }
         self.execute_actions()?;
         self.request_read();
-        keyway_core::internal::check_invariants(&self.member.core);
+        keyway_core::check_invariants(&self.member.core);
         self.check_overtaking()?;
         let (buffered, limit) = (
             self.member.core.load().0,

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keyway_core::LimitReason;
-use keyway_core::internal::WaitReason;
+use keyway_core::{LimitReason, WaitReason};
 
 use super::world::World;
 use crate::driver::{Check, ensure};

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::{Action, FailureCause, Symptom, TaskResult, WorkerReport};
-use keyway_core::{CircuitState, Shape, Task, TaskRef, Verdict, Work, WorkerIndex};
+use keyway_core::{
+    Action, CircuitState, FailureCause, Shape, Symptom, Task, TaskRef, TaskResult, Verdict, Work,
+    WorkerIndex, WorkerReport,
+};
 
 use super::Event;
 use super::log::Record;

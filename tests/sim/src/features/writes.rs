@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::Acknowledged;
-use keyway_core::{Sending, TaskRef};
+use keyway_core::{Acknowledged, Sending, TaskRef};
 
 use super::Event;
 use super::log::Record;

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use keyway_core::Timestamp;
-use keyway_core::internal::MAX_MERGE_WAIT;
+use keyway_core::{MAX_MERGE_WAIT, Timestamp};
 
 use super::{Check, ensure};
 use crate::member::Member;

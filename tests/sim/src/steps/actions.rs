@@ -1,7 +1,8 @@
 //! Executes the core's actions and checks each of them.
 
-use keyway_core::internal::Action;
-use keyway_core::{CircuitState, CommitPlan, RouteId, Shape, StopCause, Task, Work, WorkerIndex};
+use keyway_core::{
+    Action, CircuitState, CommitPlan, RouteId, Shape, StopCause, Task, Work, WorkerIndex,
+};
 
 use crate::coverage::Event;
 use crate::invariants::{

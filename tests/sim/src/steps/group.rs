@@ -1,7 +1,6 @@
 //! The steps of the group: assignments, revokes, lost partitions, crashes, restarts, drains and stops.
 
-use keyway_core::internal::MergePlace;
-use keyway_core::{CommitReason, PartitionSlot, Restored, RiderSource};
+use keyway_core::{CommitReason, MergePlace, PartitionSlot, Restored, RiderSource};
 use keyway_rider::StateCell;
 
 use super::Step;

@@ -3,8 +3,7 @@
 //! Outputs count as written when they are acknowledged, so their record is finished only then. Within a lane they are
 //! sent one record at a time, as the engine's writer does.
 
-use keyway_core::internal::Acknowledged;
-use keyway_core::{Sending, TaskRef, Timestamp};
+use keyway_core::{Acknowledged, Sending, TaskRef, Timestamp};
 
 use super::Step;
 use super::actions::execute_actions;

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use keyway_core::internal::WorkerReport;
-use keyway_core::{CircuitState, Exhausted, PartitionSlot, RouteId, TaskRef, Timestamp, Verdict};
+use keyway_core::{
+    CircuitState, Exhausted, PartitionSlot, RouteId, TaskRef, Timestamp, Verdict, WorkerReport,
+};
 use keyway_offsets::Offset;
 
 use super::actions::execute_actions;

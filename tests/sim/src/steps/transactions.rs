@@ -1,7 +1,8 @@
 //! The steps of transactions. A transaction is atomic, and its result is never ambiguous.
 
-use keyway_core::internal::{Speed, TransactionEnd};
-use keyway_core::{Carried, CommitAnswer, CommitFinished, CommitPlan, Staged};
+use keyway_core::{
+    Carried, CommitAnswer, CommitFinished, CommitPlan, Speed, Staged, TransactionEnd,
+};
 use keyway_offsets::{HoleMap, Offset};
 
 use super::actions::execute_actions;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::internal::TaskResult;
-use keyway_core::{PartitionSlot, RiderSource, RouteId, Task, Verdict};
+use keyway_core::{PartitionSlot, RiderSource, RouteId, Task, TaskResult, Verdict};
 use keyway_rider::Update;
 
 use super::Step;

@@ -46,8 +46,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
-use keyway_core::internal::Acknowledged;
-use keyway_core::{Exhausted, RetryPolicy};
+use keyway_core::{Acknowledged, Exhausted, RetryPolicy};
 use rdkafka::ClientConfig;
 use slab::Slab;
 use tokio::runtime::Handle;

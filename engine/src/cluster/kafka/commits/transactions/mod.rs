@@ -32,8 +32,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
-use keyway_core::internal::TransactionEnd;
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Staged, Transaction};
+use keyway_core::{
+    CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Staged, Transaction, TransactionEnd,
+};
 
 use self::attempt::TransactionPartition;
 use self::overlap::Overlap;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::Speed;
+use keyway_core::Speed;
 
 use super::Transactor;
 use super::staged::{StagedWrites, topics_of};
