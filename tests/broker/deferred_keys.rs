@@ -1,9 +1,11 @@
 //! Key isolation on a real broker: the catch-up consumer, retention, the group commands, and other consumers.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use keyway::TroubleKind;
+use keyway::hooks::Stored;
+use keyway::{Observer, TroubleKind};
 use keyway_offsets::Progress;
 use keyway_tests::cluster::{Cluster, Produced, RESTARTABLE, Record};
 use keyway_tests::command::run_json;
@@ -23,14 +25,17 @@ fn is_bad(offset: i64) -> bool {
     offset % 3 == 0
 }
 
-/// Returns the record for offset `n` of a log without gaps.
-fn record(n: usize) -> Record {
-    let key = if is_bad(n as i64) {
+fn key(n: usize) -> String {
+    if is_bad(n as i64) {
         "bad".to_owned()
     } else {
         format!("key-{}", n % 100)
-    };
-    (Some(0), Some(key), n.to_string()).into()
+    }
+}
+
+/// Returns the record for offset `n` of a log without gaps.
+fn record(n: usize) -> Record {
+    (Some(0), Some(key(n)), n.to_string()).into()
 }
 
 fn deferring(world: &World<'_>, name: &str) -> MemberBuilder {
@@ -73,6 +78,40 @@ fn metric(member: &Member, name: &str) -> Option<f64> {
     let text = member.answer("GET", "/metrics").body;
     let line = text.lines().find(|line| line.starts_with(name))?;
     line.rsplit_once(' ')?.1.parse().ok()
+}
+
+/// Whether the last commit completes the last record of the key `bad`, and the last record of all.
+#[derive(Clone, Default)]
+struct LastRecords(Arc<Mutex<[bool; 2]>>);
+
+impl Observer for LastRecords {
+    fn stored(&self, commit: &Stored<'_>) {
+        *self.0.lock().expect("not poisoned") = [RECORDS - 3, RECORDS - 1]
+            .map(|n| commit.is_complete_for(n as i64, Some(key(n).as_bytes())));
+    }
+}
+
+#[test]
+fn stuck_key_is_isolated_beside_an_observer() {
+    let (world, last) = (World::new(1), LastRecords::default());
+    world.produce((0..RECORDS).map(record));
+    world.fail(|_, offset| is_bad(offset));
+    let observer = last.clone();
+    let member = world
+        .member("only")
+        .with(|builder| builder.add_observer(observer).partition_buffer(200))
+        .start();
+    let until_complete = |expected| {
+        wait::until("the observer sees the commit", WAIT_TIMEOUT, || {
+            (*last.0.lock().expect("not poisoned") == expected).then_some(())
+        });
+    };
+    until_deferred(&world);
+    until_complete([false, true]);
+    world.heal();
+    until_complete([true, true]);
+    member.end();
+    assert_eq!(world.verify(&CLEAN).repeated, 0);
 }
 
 // check: consumer-protocol

@@ -112,7 +112,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(400);
 
 impl Observer for SlowObserver {
     fn stored(&self, commit: &Stored<'_>) {
-        if commit.is_complete(0) && !commit.is_complete(1) {
+        if commit.offset() == 1 {
             std::thread::sleep(RETRY_DELAY);
             self.0.open();
             std::thread::sleep(RETRY_DELAY / 4);

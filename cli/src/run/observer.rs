@@ -23,10 +23,6 @@ pub(super) struct RunObserver {
 }
 
 impl Observer for RunObserver {
-    fn asks_about_records(&self) -> bool {
-        false
-    }
-
     fn started(&self, record: &Record) {
         if let Some(record_file) = &self.record_file {
             record_file.started(record);

@@ -29,13 +29,6 @@ use crate::kafka::TopicPartition;
 /// ```
 #[doc(alias("Listener", "RebalanceListener"))]
 pub trait Observer: Send + Sync + 'static {
-    /// Return false if this observer never works out from a commit which records are complete, as with
-    /// [`Stored::is_complete`]. By default an observer turns [key isolation](crate::Builder::defer_keys) off, since that
-    /// result then depends on the record's key. Called once, by [`Builder::build`](crate::Builder::build).
-    fn asks_about_records(&self) -> bool {
-        true
-    }
-
     /// An attempt begins: the handler is called after this returns.
     fn started(&self, record: &Record) {
         let _ = record;
@@ -119,8 +112,8 @@ pub trait Observer: Send + Sync + 'static {
 
     /// The broker stored a commit: `offset` is the next offset to read, and `metadata` is its offset metadata.
     ///
-    /// With [deferred keys](crate::Builder::defer_keys), `keyway_rider::read` sees only the part of `metadata` below them.
-    /// Use [`stored`](Self::stored) to find out which records are complete.
+    /// To find out which records are complete, use [`stored`](Self::stored): the hole map in `metadata` does not say so
+    /// for [deferred keys](crate::Builder::defer_keys).
     fn committed(&self, partition: &TopicPartition, offset: i64, metadata: &str) {
         let _ = (partition, offset, metadata);
     }

@@ -12,9 +12,7 @@ use super::route::{LaneRule, RoutePlan};
 pub(crate) struct KeyIsolation {
     /// `None` if `defer_keys` was not called.
     pub(crate) defers_keys: Option<bool>,
-    /// True if the application has an observer, whose `stored` could ask about a record without its key.
-    pub(crate) has_own_observer: bool,
-    /// True if the state hooks are a stage's, which ask about records with their keys.
+    /// True if the state hooks are a stage's, which keep their state by key.
     pub(crate) has_stage_hooks: bool,
     /// True if a tenant that is down must use up its attempts, so that the run ends.
     pub(crate) has_no_tenant_breakers: bool,
@@ -79,9 +77,6 @@ impl Settings {
                 (_, Some(true)) => Deferral::IfUseful,
                 _ if route.tenants.is_some() => Deferral::IfUseful,
                 _ if self.has_state_hooks() => Deferral::Never(HAS_STATE_HOOKS),
-                _ if self.key_isolation.has_own_observer => {
-                    Deferral::Never("has an observer, and `defer_keys` is off")
-                }
                 _ => Deferral::IfBlocked,
             }
         };
@@ -108,7 +103,7 @@ impl KeyIsolation {
         };
         match route.lane_rule() {
             _ if is_causal => None("uses causal delivery"),
-            // A hook that was written before key offsets existed would restore or store the wrong state.
+            // A store may rely on a bounded distance between the committed offset and its newest record.
             _ if has_state_hooks && !self.has_stage_hooks && self.defers_keys != Some(true) => {
                 None(HAS_STATE_HOOKS)
             }

@@ -204,10 +204,7 @@ impl<C: Cluster> Member<C> {
             }
             Ok(false) => self.abort_transaction(transaction, now),
             Err(reason) => {
-                match reason {
-                    StopReason::KeylessQuery { .. } => self.core.end_commits(),
-                    _ => self.core.disable_writes(),
-                }
+                self.core.disable_writes();
                 self.stop_with(reason, now);
                 self.abort_transaction(transaction, now);
             }

@@ -122,8 +122,9 @@ impl<C: Cluster> Member<C> {
         }
         self.partitions
             .report_omissions(&mut self.core, &mut self.cx, now);
-        let hook_error = self.writes.notify_stored(&self.cx, finished, ends).err();
-        if let Some(reason) = hook_error.or_else(|| self.cx.owned.encode_error().take()) {
+        self.writes.notify_stored(&self.cx, finished, ends);
+        let encode_error = self.cx.owned.encode_error().take();
+        if let Some(reason) = encode_error {
             self.stop_without_commit(reason, now);
         }
     }

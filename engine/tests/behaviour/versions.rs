@@ -29,7 +29,9 @@ fn roll_back_affects_only_its_key() {
 fn settle_keeps_latest_complete_version() {
     let mut versions = versions();
     let is_complete = |offset| offset == 1 || offset == 3;
-    let covered: Vec<_> = versions.covered(is_complete).collect();
+    let covered: Vec<_> = versions
+        .covered_by_key(|offset, _| is_complete(offset))
+        .collect();
     assert_eq!(covered, [(&b"a"[..], 3, &30)]);
     let mut kept = Vec::new();
     versions.settle(is_complete, |_, offset, state| kept.push((offset, state)));

@@ -46,11 +46,16 @@ impl TopicContents {
 
     /// Compares the changelog below `end` with a plain replay of the complete records. Returns the replay's emissions
     /// by key.
-    fn compare(&self, partition: i32, map: &HoleMap, end: i64) -> BTreeMap<String, Vec<Emission>> {
+    fn compare(
+        &self,
+        partition: i32,
+        is_complete: impl Fn(i64) -> bool,
+        end: i64,
+    ) -> BTreeMap<String, Vec<Emission>> {
         let (mut folded, mut sent) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
         let mut waiting = BTreeSet::new();
         for word in self.words.iter().filter(|word| word.partition == partition) {
-            if !map.is_complete(Offset::new(word.offset).unwrap()) {
+            if !is_complete(word.offset) {
                 waiting.insert(&word.key);
                 continue;
             }
@@ -93,7 +98,7 @@ impl TopicContents {
         }
         assert_eq!(
             written, folded,
-            "the changelog of partition {partition} differs from the replay at hole map {map:?}"
+            "the changelog of partition {partition} differs from the replay below offset {end}"
         );
         sent
     }
@@ -105,7 +110,8 @@ pub(crate) fn assert_is_fold_of_complete_records(test: &mut Harness) {
     for partition in 0..PARTITIONS {
         let commit = test.engine(STAGE).committed("words", partition);
         let map = commit.map_or(HoleMap::caught_up(Offset::ZERO), |commit| commit.map);
-        expected.extend(log.compare(partition, &map, i64::MAX));
+        let is_complete = |offset| map.is_complete(Offset::new(offset).unwrap());
+        expected.extend(log.compare(partition, is_complete, i64::MAX));
     }
     let mut sent = BTreeMap::<_, Vec<_>>::new();
     for text in test.messages(&TEXTS) {
@@ -116,20 +122,46 @@ pub(crate) fn assert_is_fold_of_complete_records(test: &mut Harness) {
     assert_eq!(sent, expected);
 }
 
-/// A partition, its hole map, and its changelog's end offset if the commit wrote there.
-type Commit = (i32, HoleMap, Option<i64>);
+/// One partition's part of a commit.
+struct Commit {
+    partition: i32,
+    offset: i64,
+    /// The complete records above `offset`.
+    complete: BTreeSet<i64>,
+    /// The changelog's end offset, if the commit wrote there.
+    end: Option<i64>,
+}
+
+/// The key of each record that has started, by partition and offset.
+type Keys = BTreeMap<(i32, i64), Option<Vec<u8>>>;
 
 #[derive(Clone, Default)]
-struct Commits(Arc<Mutex<Vec<Commit>>>);
+struct Commits {
+    keys: Arc<Mutex<Keys>>,
+    stored: Arc<Mutex<Vec<Commit>>>,
+}
 
 impl Observer for Commits {
+    fn started(&self, record: &Record) {
+        let position = (record.partition(), record.offset());
+        let key = record.key().map(<[u8]>::to_vec);
+        self.keys.lock().unwrap().insert(position, key);
+    }
+
     fn stored(&self, commit: &Stored<'_>) {
-        let partition = commit.partition().partition;
-        let end = commit.output_end(&TopicPartition::new(STATE.name(), partition));
-        self.0
-            .lock()
-            .unwrap()
-            .push((partition, commit.map().clone(), end));
+        let (partition, offset) = (commit.partition().partition, commit.offset());
+        let keys = self.keys.lock().unwrap();
+        let complete = keys
+            .range((partition, offset)..(partition, i64::MAX))
+            .filter(|((_, offset), key)| commit.is_complete_for(*offset, key.as_deref()))
+            .map(|((_, offset), _)| *offset)
+            .collect();
+        self.stored.lock().unwrap().push(Commit {
+            partition,
+            offset,
+            complete,
+            end: commit.output_end(&TopicPartition::new(STATE.name(), partition)),
+        });
     }
 }
 
@@ -221,13 +253,14 @@ fn simulate(seed: u64) -> usize {
 
     let (log, commits) = (
         TopicContents::read(&mut test),
-        commits.0.lock().unwrap().clone(),
+        std::mem::take(&mut *commits.stored.lock().unwrap()),
     );
     let (mut ends, mut bases) = ([0; PARTITIONS as usize], [0; PARTITIONS as usize]);
-    for (partition, map, end) in &commits {
-        let index = *partition as usize;
-        (ends[index], bases[index]) = (end.unwrap_or(ends[index]), map.base().get());
-        log.compare(*partition, map, ends[index]);
+    for commit in &commits {
+        let index = commit.partition as usize;
+        (ends[index], bases[index]) = (commit.end.unwrap_or(ends[index]), commit.offset);
+        let is_complete = |offset| offset < commit.offset || commit.complete.contains(&offset);
+        log.compare(commit.partition, is_complete, ends[index]);
     }
     assert_eq!(
         bases.iter().sum::<i64>(),

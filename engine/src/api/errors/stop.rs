@@ -235,19 +235,6 @@ pub enum StopReason {
         /// The feature that would give wrong results without the metadata.
         needed_by: &'static str,
     },
-    /// A hook called `is_complete` for a record whose completion depends on its key, because the partition has
-    /// [deferred keys](crate::Builder::defer_keys). Nothing was committed that depends on the result.
-    #[error(
-        "a hook called `is_complete` for offset {offset} of {partition}, which has deferred keys, so the result depends on \
-         the record's key: call `is_complete_for`, with `covered_by_key` and `settle_by_key` for `Versions`"
-    )]
-    #[non_exhaustive]
-    KeylessQuery {
-        /// The partition.
-        partition: TopicPartition,
-        /// The offset that the hook asked about.
-        offset: i64,
-    },
     /// With transactions, or with causal delivery and a rider state, a partition's commit exceeds the [metadata limit](crate::Builder::metadata_limit).
     /// The records that would shorten its hole map are stuck, or don't fit into one transaction. Nothing is lost.
     #[error(

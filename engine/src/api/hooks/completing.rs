@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::fmt;
 
 use keyway_core::{Carried, Staged};
-use keyway_offsets::HoleMap;
 
 use super::Completeness;
 use crate::api::output::Output;
@@ -46,25 +45,13 @@ impl<'t> Completing<'t> {
 
     /// Returns the offset that the transaction commits.
     pub fn offset(&self) -> i64 {
-        self.map().base().get()
-    }
-
-    /// Returns the hole map that the transaction commits. It ends at the lowest offset of a deferred key.
-    pub fn map(&self) -> &'t HoleMap {
-        &self.records.map
+        self.records.offset()
     }
 
     /// Returns true if this transaction or an earlier commit completes the record at `offset`.
     ///
-    /// With [deferred keys](crate::Builder::defer_keys), use [`is_complete_for`](Self::is_complete_for). If the result
-    /// depends on the key, this returns false and stops the engine with
-    /// [`StopReason::KeylessQuery`](crate::StopReason::KeylessQuery).
-    pub fn is_complete(&self, offset: i64) -> bool {
-        self.records.is_complete(offset)
-    }
-
-    /// Like [`is_complete`](Self::is_complete), and exact with deferred keys. `key` is the record's key or, on a route
-    /// that [orders by a header](crate::Route::order_by), that header's value if it has one.
+    /// `key` is as for [`Stored::is_complete_for`](super::Stored::is_complete_for).
+    #[doc(alias = "is_complete")]
     pub fn is_complete_for(&self, offset: i64, key: Option<&[u8]>) -> bool {
         self.records.is_complete_for(offset, key)
     }

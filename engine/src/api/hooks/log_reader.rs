@@ -190,7 +190,7 @@ mod tests {
             committed: None,
             topic_id: None,
             seek: None,
-            records: crate::api::hooks::Completeness::new(HoleMap::caught_up(Offset::ZERO), None),
+            records: crate::api::hooks::Completeness(HoleMap::caught_up(Offset::ZERO).into()),
             progress: Arc::default(),
             preparers: Arc::new(markers.clone()),
             logs: Mutex::default(),

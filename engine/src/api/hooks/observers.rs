@@ -34,10 +34,6 @@ macro_rules! forward_to_all {
 
 #[deny(clippy::missing_trait_methods)]
 impl Observer for FanOut {
-    fn asks_about_records(&self) -> bool {
-        self.0.iter().any(|observer| observer.asks_about_records())
-    }
-
     /// Propagates a panic, which fails the attempt.
     fn started(&self, record: &Record) {
         self.0.iter().for_each(|observer| observer.started(record));

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use keyway_core::{Epoch, PartitionSlot};
-use keyway_offsets::{HoleMap, Offset};
+use keyway_offsets::Offset;
 
 use super::{CheckedFold, Completeness, FoldCheck, LogReader, Seek};
 use crate::api::errors::group::GroupError;
@@ -88,23 +88,10 @@ impl Preparation {
         self.committed
     }
 
-    /// Returns the hole map from which the partition resumes. Its base is the first offset to be read. It ends at
-    /// the lowest offset of a deferred key.
-    pub fn map(&self) -> &HoleMap {
-        &self.records.map
-    }
-
-    /// Returns true if this record will not run: it is complete, or lies before the partition's start.
+    /// Returns true if the record at `offset` will not run: it is complete, or lies before the partition's start.
     ///
-    /// With [deferred keys](crate::Builder::defer_keys), use [`is_complete_for`](Self::is_complete_for). If the result
-    /// depends on the key, this returns false and stops the engine with
-    /// [`StopReason::KeylessQuery`](crate::StopReason::KeylessQuery).
-    pub fn is_complete(&self, offset: i64) -> bool {
-        self.records.is_complete(offset)
-    }
-
-    /// Like [`is_complete`](Self::is_complete), and exact with deferred keys. `key` is the record's key or, on a route
-    /// that [orders by a header](crate::Route::order_by), that header's value if it has one.
+    /// `key` is as for [`Stored::is_complete_for`](super::Stored::is_complete_for).
+    #[doc(alias = "is_complete")]
     pub fn is_complete_for(&self, offset: i64, key: Option<&[u8]>) -> bool {
         self.records.is_complete_for(offset, key)
     }
@@ -151,12 +138,9 @@ impl Preparation {
     fn end(&mut self, result: Result<(), Reason>) {
         if let Some(replies) = self.replies.take() {
             let (assignment, partition) = (self.assignment, &self.partition);
-            let result = result.map_err(|reason| not_prepared(partition, reason));
-            let result = self
-                .records
-                .check(partition)
-                .and(result)
-                .map(|()| self.checked_fold.take().flatten());
+            let result = result
+                .map(|()| self.checked_fold.take().flatten())
+                .map_err(|reason| not_prepared(partition, reason));
             let seek_to = self.seek.take().and_then(Seek::into_offset);
             replies.send(Prepared {
                 assignment,

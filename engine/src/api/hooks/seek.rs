@@ -37,8 +37,8 @@ impl Preparation {
     /// Starts the partition at `offset`, the next one to read. Needs [`external_offsets`](crate::Builder::external_offsets).
     ///
     /// Once the preparation is ready, **all records from there on run**, whatever the group has committed. The hole map is
-    /// discarded, a supplier's rider is kept, and the offset is committed at once, also backwards. [`map`](Self::map) and
-    /// [`is_complete`](Self::is_complete) still describe the former commit.
+    /// discarded, a supplier's rider is kept, and the offset is committed at once, also backwards.
+    /// [`is_complete_for`](Self::is_complete_for) still describes the former commit.
     ///
     /// Blocks, so call it within [`spawn`](Self::spawn).
     ///

@@ -1,7 +1,5 @@
 //! A typed view of an acknowledged commit.
 
-use keyway_offsets::HoleMap;
-
 use super::Completeness;
 use crate::kafka::{OutputEnds, TopicPartition};
 
@@ -19,28 +17,20 @@ impl<'c> Stored<'c> {
         self.partition
     }
 
-    /// Returns the committed offset: the lowest that is not complete.
+    /// Returns the committed offset: the lowest that is not complete. It stays at the first record of a
+    /// [deferred key](crate::Builder::defer_keys), while any number of later records complete.
     pub fn offset(&self) -> i64 {
-        self.map().base().get()
+        self.records.offset()
     }
 
-    /// Returns the hole map that the partition's next owner will restore: empty if it was too long to be stored.
-    /// It ends at the lowest offset of a deferred key.
-    pub fn map(&self) -> &'c HoleMap {
-        &self.records.map
-    }
-
-    /// Returns true if this commit says that the record is complete, so that it never runs again.
+    /// Returns true if this commit says that the record at `offset` is complete, so that it never runs again.
     ///
-    /// With [deferred keys](crate::Builder::defer_keys), use [`is_complete_for`](Self::is_complete_for). If the result
-    /// depends on the key, this returns false and stops the engine with
-    /// [`StopReason::KeylessQuery`](crate::StopReason::KeylessQuery).
-    pub fn is_complete(&self, offset: i64) -> bool {
-        self.records.is_complete(offset)
-    }
-
-    /// Like [`is_complete`](Self::is_complete), and exact with deferred keys. `key` is the record's key or, on a route
-    /// that [orders by a header](crate::Route::order_by), that header's value if it has one.
+    /// `key` is the record's key or, on a route that [orders by a header](crate::Route::order_by), that header's value if
+    /// the record has one. A [deferred key](crate::Builder::defer_keys) is recognized by it, so pass `None` only for a null key.
+    ///
+    /// A key does not identify a [tenant's](crate::Tenants) lane. While one is deferred, the result is false from its
+    /// first record on, for all keys.
+    #[doc(alias = "is_complete")]
     pub fn is_complete_for(&self, offset: i64, key: Option<&[u8]>) -> bool {
         self.records.is_complete_for(offset, key)
     }

@@ -25,7 +25,7 @@ use foldhash::HashMap;
 /// | a handler begins | [`roll_back`](Self::roll_back) |
 /// | the handler has succeeded | [`put`](Self::put) |
 /// | [`Observer::failed`](crate::Observer::failed) | [`roll_back`](Self::roll_back): the record may become a dead letter, and never run again |
-/// | a commit is stored | [`settle`](Self::settle) |
+/// | a commit is stored | [`settle_by_key`](Self::settle_by_key) |
 ///
 /// ```
 /// let mut totals = keyway::Versions::new();
@@ -68,15 +68,7 @@ impl<T> Versions<T> {
     }
 
     /// Returns key, offset and state of each key's latest version whose record is complete, in any order.
-    pub fn covered(
-        &self,
-        is_complete: impl Fn(i64) -> bool,
-    ) -> impl Iterator<Item = (&[u8], i64, &T)> {
-        self.covered_by_key(move |offset, _| is_complete(offset))
-    }
-
-    /// Like [`covered`](Self::covered), and passes the key too. Use it with
-    /// [deferred keys](crate::Builder::defer_keys).
+    /// `is_complete` gets a record's offset and key.
     pub fn covered_by_key(
         &self,
         is_complete: impl Fn(i64, &[u8]) -> bool,
@@ -88,13 +80,13 @@ impl<T> Versions<T> {
         })
     }
 
-    /// Passes each key's latest complete version ([`covered`](Self::covered)) to `keep`, and removes it and all older
-    /// versions.
+    /// Like [`settle_by_key`](Self::settle_by_key), for a test that needs no key, such as `offset < commit.offset()`.
     pub fn settle(&mut self, is_complete: impl Fn(i64) -> bool, keep: impl FnMut(&[u8], i64, T)) {
         self.settle_by_key(|offset, _| is_complete(offset), keep);
     }
 
-    /// Like [`settle`](Self::settle), and passes the key too. Use it with [deferred keys](crate::Builder::defer_keys).
+    /// Passes each key's latest version whose record is complete to `keep`, and removes it and all older versions.
+    /// `is_complete` usually calls [`Stored::is_complete_for`](super::Stored::is_complete_for).
     pub fn settle_by_key(
         &mut self,
         is_complete: impl Fn(i64, &[u8]) -> bool,

@@ -106,15 +106,10 @@ impl Builder {
     ///
     /// By default a key is deferred only once it blocks its partition: if it fails, or if other keys have overtaken it while
     /// workers are idle. That needs a topic that is not compacted, and an application that has
-    /// no [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) or observer. An observer whose
-    /// [`asks_about_records`](crate::Observer::asks_about_records) returns false does not count.
+    /// no [`prepare`](Self::prepare) or [`commit_outputs`](Self::commit_outputs).
     ///
-    /// It applies to routes that order by key or with
-    /// [`order_by`](Self::order_by), except with `batch_same_lane`, `latest_wins`, causal delivery or
-    /// [`MapFormat::Java`](crate::MapFormat::Java).
-    ///
-    /// The topic's retention must outlast the backlog. Hooks of [`prepare`](Self::prepare) and
-    /// [`commit_outputs`](Self::commit_outputs) must call `is_complete_for`: `is_complete` stops the engine.
+    /// It applies to routes that order by key or with [`order_by`](Self::order_by), except with `batch_same_lane`,
+    /// `latest_wins`, causal delivery or [`MapFormat::Java`](crate::MapFormat::Java). The topic's retention must outlast the backlog.
     #[doc(alias("key isolation", "head-of-line blocking", "hot key", "poison pill"))]
     pub fn defer_keys(mut self, enabled: bool) -> Self {
         self.key_isolation.defers_keys = Some(enabled);

@@ -16,7 +16,7 @@ use crate::api::trace::Tracing;
 impl Builder {
     /// Adds an observer. Observers are called in the order in which they were added, after that of
     /// [`observer`](Self::observer). Libraries should use this method, since it never replaces the application's
-    /// observer. Like that one, it turns key isolation off unless [`Observer::asks_about_records`] returns false.
+    /// observer.
     pub fn add_observer(mut self, observer: impl Observer) -> Self {
         self.hooks.observers.push(Arc::new(observer));
         self

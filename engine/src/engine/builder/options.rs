@@ -299,9 +299,6 @@ impl Builder {
 impl Builder {
     /// Sets an observer, which is called as records start and end, and as partitions come and go. Default: none.
     ///
-    /// **An observer turns key isolation off**, unless its [`Observer::asks_about_records`] returns false or you set
-    /// [`defer_keys(true)`](Self::defer_keys).
-    ///
     /// A second call replaces this observer. For several, use [`add_observer`](Self::add_observer).
     pub fn observer(mut self, observer: impl Observer) -> Self {
         self.observer = Some(Arc::new(observer));

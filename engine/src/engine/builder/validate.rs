@@ -240,9 +240,6 @@ impl Builder {
                 .into_iter()
                 .chain(self.hooks.observers.drain(..)),
         );
-        self.key_isolation.has_own_observer = observer
-            .as_ref()
-            .is_some_and(|observer| observer.asks_about_records());
         let keyway = Keyway {
             settings: Settings {
                 client,

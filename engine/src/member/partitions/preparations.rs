@@ -76,10 +76,7 @@ impl Preparations {
                 .map(|found| Seek::new(found.restored.start, found.log_end)),
             fold,
             checked_fold: OnceLock::new(),
-            records: Completeness::new(
-                core.map(slot),
-                Some(core.progress(slot)).filter(|it| !it.key_offsets().is_empty()),
-            ),
+            records: Completeness(core.progress(slot)),
             progress: Arc::clone(&progress),
             preparers: cluster.preparers(),
             logs: Mutex::default(),

@@ -103,16 +103,12 @@ impl CommitHooks {
     }
 
     /// Notifies the observer of the partitions that a commit has stored, if they are still assigned.
-    ///
-    /// # Errors
-    /// If the observer's state may now be wrong.
     pub(super) fn notify_stored(
         &mut self,
         cx: &Context,
         finished: &CommitFinished,
         ends: &OutputEnds,
-    ) -> Result<(), StopReason> {
-        let mut result = Ok(());
+    ) {
         for part in &finished.partitions {
             let is_stored = part.answer == CommitAnswer::Stored
                 && cx.slots.epoch(part.slot) == Some(part.epoch);
@@ -120,7 +116,7 @@ impl CommitHooks {
                 continue;
             };
             let records = &if part.stripped {
-                Completeness::new(HoleMap::caught_up(planned.map.base()), None)
+                Completeness(HoleMap::caught_up(planned.0.committed()).into())
             } else {
                 planned
             };
@@ -132,15 +128,12 @@ impl CommitHooks {
                     ends,
                 });
             });
-            result = result.and(records.check(partition));
         }
-        result
     }
 }
 
 fn planned_records(part: &PartitionPlan) -> Completeness {
-    let with_keys = Some(&part.progress).filter(|it| !it.key_offsets().is_empty());
-    Completeness::new(part.progress.clipped(), with_keys.cloned())
+    Completeness(part.progress.clone())
 }
 
 /// Calls the hook for one partition. Returns its outputs, each with the index of its record.
@@ -160,9 +153,7 @@ fn call_hook(
         partition: partition.clone(),
         reason,
     };
-    let result = caught(|| hook(&completing));
-    records.check(partition)?;
-    result
+    caught(|| hook(&completing))
         .map_err(|panic| stop(format!("{PANICKED}{panic}")))?
         .map_err(|reason| stop(reason.into()))?;
     let added_outputs = completing.into_added();

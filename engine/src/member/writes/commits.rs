@@ -112,8 +112,8 @@ impl Writes {
         cx: &Context,
         finished: &CommitFinished,
         ends: &OutputEnds,
-    ) -> Result<(), StopReason> {
-        self.commit_hooks.notify_stored(cx, finished, ends)
+    ) {
+        self.commit_hooks.notify_stored(cx, finished, ends);
     }
 
     /// Removes the hook's outputs from a finished transaction, and logs its rejected messages and written dead letters.

@@ -1,7 +1,10 @@
 //! Without `defer_keys`, only failing or overloaded keys that block their partition are deferred.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use keyway::hooks::Stored;
 use keyway::testing::TestEngine;
 use keyway::{Builder, CommitMode, Failure, MapFormat, Observer, Outcome, Output, Record, Route};
 
@@ -85,27 +88,69 @@ fn slow_key_with_spare_capacity_stays() {
     }
 }
 
-struct Silent;
+/// Keeps each record from the time it is done until a commit completes it, as a checkpointing store does.
+#[derive(Clone, Default)]
+struct Checkpoints(Arc<Mutex<CheckpointState>>);
 
-impl Observer for Silent {}
+#[derive(Default)]
+struct CheckpointState {
+    /// The key of each record that is done and not checkpointed.
+    pending: BTreeMap<i64, Vec<u8>>,
+    stored: Vec<i64>,
+    offset: i64,
+    /// The records of the key `bad` that the last commit completes.
+    bad_complete: usize,
+}
 
-struct Counting;
+impl Checkpoints {
+    fn state(&self) -> MutexGuard<'_, CheckpointState> {
+        self.0.lock().expect("not poisoned")
+    }
+}
 
-impl Observer for Counting {
-    fn asks_about_records(&self) -> bool {
-        false
+impl Observer for Checkpoints {
+    fn done(&self, record: &Record) {
+        let key = record.key().expect("a key").to_vec();
+        self.state().pending.insert(record.offset(), key);
+    }
+
+    fn stored(&self, commit: &Stored<'_>) {
+        let state = &mut *self.state();
+        let complete = state
+            .pending
+            .extract_if(.., |offset, key| commit.is_complete_for(*offset, Some(key)));
+        state.stored.extend(complete.map(|(offset, _)| offset));
+        state.offset = commit.offset();
+        state.bad_complete = (0..RECORDS)
+            .step_by(2)
+            .filter(|offset| commit.is_complete_for(*offset, Some(b"bad")))
+            .count();
     }
 }
 
 #[test]
-fn observers_can_allow_deferral() {
-    let service = Service::default();
-    stuck(
-        &service,
-        unset().observer(Counting).add_observer(Counting),
-        failed,
-    );
-    assert_eq!(service.done().len() as i64, RECORDS / 2);
+fn stuck_key_is_isolated_beside_an_observer() {
+    let transactional = || unset().commit_mode(CommitMode::Transactional(SECOND));
+    for builder in [unset, transactional] {
+        for observe in [Builder::observer, Builder::add_observer] {
+            let (service, checkpoints) = (Service::default(), Checkpoints::default());
+            let mut engine = stuck(&service, observe(builder(), checkpoints.clone()), failed);
+            {
+                let state = checkpoints.state();
+                assert_eq!(state.stored.len() as i64, RECORDS / 2);
+                assert_eq!((state.offset, state.bad_complete), (0, 0));
+            }
+
+            service.heal();
+            engine.crash().advance(2 * MINUTE);
+            service.assert_all_done_once();
+            let mut state = checkpoints.state();
+            state.stored.sort_unstable();
+            assert_eq!(state.stored, Vec::from_iter(0..RECORDS));
+            assert_eq!(state.offset, RECORDS);
+            assert_eq!(state.bad_complete as i64, RECORDS / 2);
+        }
+    }
 }
 
 #[test]
@@ -113,12 +158,6 @@ fn status_names_what_prevents_deferral() {
     let transactional = || unset().commit_mode(CommitMode::Transactional(SECOND));
     for (builder, expected) in [
         (unset().defer_keys(false), "has `defer_keys` off"),
-        (unset().observer(Silent), "has an observer"),
-        (unset().add_observer(Silent), "has an observer"),
-        (
-            unset().observer(Counting).add_observer(Silent),
-            "has an observer",
-        ),
         (
             unset().prepare(|_, partition| partition.ready()),
             "has state hooks",

@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex};
 
 use keyway::hooks::Stored;
-use keyway::testing::TestEngine;
-use keyway::{Builder, CommitMode, Observer};
+use keyway::testing::{TestEngine, TestRecord};
+use keyway::{Builder, CommitMode, KeySelector, Observer, Record};
 
-use super::{RECORDS, Service};
+use super::{BUFFER, RECORDS, Service};
 use crate::status_helpers::MINUTE;
-use crate::world::SECOND;
+use crate::world::{SECOND, base_builder, engine};
 
 /// Calls a function with each stored commit.
 struct OnStored<F>(F);
@@ -22,7 +22,7 @@ impl<F: Fn(&Stored<'_>) + Send + Sync + 'static> Observer for OnStored<F> {
 /// The hooks that can ask whether a record is complete.
 const HOOKS: [&str; 3] = ["stored", "commit_outputs", "prepare"];
 
-/// Asks about an offset: without a key, or with one.
+/// A hook's `is_complete_for`.
 type IsComplete<'a> = &'a dyn Fn(i64, Option<&[u8]>) -> bool;
 
 /// Restarts a transactional engine with a deferred key, and feeds a record to a new one. `hook` calls `ask`.
@@ -32,10 +32,7 @@ fn restart_asking(hook: &str, ask: impl Fn(IsComplete<'_>) + Send + Sync + 'stat
     let mut engine = service.stuck(transactional);
     macro_rules! ask {
         ($hook:expr) => {
-            ask(&|offset, key| match key {
-                Some(_) => $hook.is_complete_for(offset, key),
-                None => $hook.is_complete(offset),
-            })
+            ask(&|offset, key| $hook.is_complete_for(offset, key))
         };
     }
     let builder = transactional(service.builder());
@@ -64,6 +61,8 @@ fn hooks_with_the_key_get_an_exact_result() {
             *results.lock().expect("not poisoned") = Some([
                 is_complete(1_000, Some(b"bad")),
                 is_complete(1_001, Some(b"key-1")),
+                // A null key is never deferred.
+                is_complete(1_001, None),
                 // These are the same for every key.
                 is_complete(-1, None),
                 is_complete(2 * RECORDS, None),
@@ -72,56 +71,34 @@ fn hooks_with_the_key_get_an_exact_result() {
         assert_eq!(engine.ended(), None, "{hook}");
         assert_eq!(
             *found.lock().expect("not poisoned"),
-            Some([false, true, true, false]),
+            Some([false, true, true, true, false]),
             "{hook}"
         );
     }
 }
 
 #[test]
-fn keyless_query_stops_before_the_next_commit() {
-    for hook in HOOKS {
-        let mut engine = restart_asking(hook, |is_complete| _ = is_complete(1_001, None));
-        let reason = engine.ended().expect(hook).expect_err(hook).to_string();
-        assert!(
-            reason.contains("`is_complete_for`") && reason.contains("1001"),
-            "{reason}"
-        );
-
-        // Only `stored` is called after the commit of the new record.
-        let service = Service::default();
-        engine
-            .restart_as(service.builder())
-            .expect("valid settings")
-            .advance(MINUTE);
-        assert_eq!(service.done().is_empty(), hook == "stored", "{hook}");
-    }
-}
-
-#[test]
-fn keyless_query_forbids_the_final_commit() {
+fn header_ordered_key_is_the_header_value() {
+    let found = Arc::new(Mutex::new([true, false]));
+    let results = Arc::clone(&found);
+    let observer = OnStored(move |commit: &Stored<'_>| {
+        *results.lock().expect("not poisoned") = [
+            commit.is_complete_for(1_000, Some(b"bad")),
+            commit.is_complete_for(1_001, Some(b"good")),
+        ];
+    });
     let service = Service::default();
-    let mut engine = service.stuck(|builder| builder);
-    let asking = OnStored(|commit: &Stored<'_>| _ = commit.is_complete(1));
-    engine
-        .crash()
-        .restart_as(service.builder().add_observer(asking))
-        .expect("valid settings");
-    engine
-        .hold_commits(true)
-        .feed("t", 0, "first", "")
-        .advance(2 * SECOND);
-    engine
-        .feed("t", 0, "second", "")
-        .run()
-        .hold_commits(false)
-        .advance(MINUTE);
-    assert!(matches!(engine.ended(), Some(Err(_))));
-
-    let next = Service::default();
-    engine
-        .restart_as(next.builder())
-        .expect("valid settings")
-        .advance(MINUTE);
-    assert_eq!(next.done(), [RECORDS + 1]);
+    let mut engine = engine(
+        base_builder()
+            .partition_buffer(BUFFER)
+            .order_by(KeySelector::Header("customer".into()))
+            .observer(observer)
+            .handler(move |record: &Record| service.handle(record)),
+    );
+    for (offset, customer) in (0..RECORDS).zip(["bad", "good"].into_iter().cycle()) {
+        let record = TestRecord::new("t", 0).key(format!("{customer}-{offset}"));
+        engine.feed_record(record.header("customer", customer));
+    }
+    engine.advance(MINUTE);
+    assert_eq!(*found.lock().expect("not poisoned"), [false, true]);
 }

@@ -73,12 +73,10 @@ impl Ledger {
             ControlFlow::Continue(())
         });
         read.map_err(Reason::of)?;
-        assert!(
-            states
-                .values()
-                .flatten()
-                .all(|offset| preparation.is_complete(*offset))
-        );
+        for (key, offsets) in &states {
+            let is_complete = |offset: &i64| preparation.is_complete_for(*offset, Some(key));
+            assert!(offsets.iter().all(is_complete));
+        }
         self.books().states = states;
         Ok(())
     }
@@ -116,7 +114,7 @@ impl Ledger {
             .rev()
             .filter(|record| seen.insert(record.key()))
         {
-            assert!(completing.is_complete(record.offset()));
+            assert!(completing.is_complete_for(record.offset(), record.key()));
             let key = record.key().expect("a key");
             let entry = Output::to(Arc::clone(&self.changelog.topic)).key(key);
             record.send(entry.value(bytes(&books.states[key], record.offset())));

@@ -129,7 +129,11 @@ impl Observer for NamedObserver {
     }
 
     fn stored(&self, commit: &Stored<'_>) {
-        let complete = Vec::from_iter((0..3).filter(|offset| commit.is_complete(*offset)));
+        let records = (0..).zip(["a", "stuck", "b"]);
+        let complete: Vec<i64> = records
+            .filter(|(offset, key)| commit.is_complete_for(*offset, Some(key.as_bytes())))
+            .map(|(offset, _)| offset)
+            .collect();
         self.report(&format!("stored {} {complete:?}", commit.offset()));
     }
 

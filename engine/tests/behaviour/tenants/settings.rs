@@ -77,14 +77,14 @@ fn other_lanes_cant_resume_a_deferred_tenant() {
 }
 
 #[test]
-fn observer_gets_the_clipped_map() {
-    /// Whether the last commit completes offset 1,000, without and with a key.
+fn commit_completes_nothing_above_a_deferred_lane() {
+    /// Whether the last commit completes offset 1,000, for a key of each tenant.
     #[derive(Clone, Default)]
     struct Answers(Arc<Mutex<[bool; 2]>>);
     impl Observer for Answers {
         fn stored(&self, commit: &Stored<'_>) {
             let answers = [
-                commit.is_complete(1_000),
+                commit.is_complete_for(1_000, Some(b"big/0")),
                 commit.is_complete_for(1_000, Some(b"quiet/0")),
             ];
             *self.0.lock().expect("not poisoned") = answers;
