@@ -53,7 +53,7 @@ cargo doc --package keyway --no-deps --open
 In a clone of Keyway, read `docs/`, or run `mdbook build --open` for a book with search."
 )]
 // The in-memory cluster and the inline workers are used only by `TestEngine`.
-#![cfg_attr(keyway_no_test_kit, allow(dead_code, unused_imports))]
+#![cfg_attr(not(feature = "test-kit"), allow(dead_code, unused_imports))]
 
 // The book's code needs other crates, so `examples/src/book.rs` tests it.
 #[cfg(all(feature = "book", doc, not(doctest)))]

@@ -1,12 +1,12 @@
 #![doc = include_str!("../README.md")]
-#![cfg_attr(keyway_no_test_kit, allow(dead_code, unused_imports))]
+#![cfg_attr(not(feature = "test-kit"), allow(dead_code, unused_imports))]
 
 mod application;
 mod assignor;
 pub mod changelog;
 mod error;
 mod fold;
-#[cfg(not(keyway_no_test_kit))]
+#[cfg(feature = "test-kit")]
 mod harness;
 mod logic;
 mod message;
@@ -32,7 +32,7 @@ pub use keyway::{Causal, ClientConfig, Reason};
 pub use application::Application;
 pub use error::{Fault, StageError};
 pub use fold::{QueryError, Restore};
-#[cfg(not(keyway_no_test_kit))]
+#[cfg(feature = "test-kit")]
 pub use harness::Harness;
 pub use message::{Message, Tick, Wake};
 pub use partitioner::Partitioner;

@@ -5,6 +5,8 @@
 //! - [`TestCluster`] runs several test engines on one log, so that one engine can consume another's outputs.
 //! - [`MockBroker`] is librdkafka's broker inside the process. Use it to test a whole program, with real threads and real time.
 //!
+//! The first two need the cargo feature `test-kit`, which is on by default.
+//!
 //! # Testing a handler
 //!
 //! ```
@@ -113,7 +115,7 @@
 pub(crate) mod memory;
 pub(crate) mod mock;
 
-#[cfg(not(keyway_no_test_kit))]
+#[cfg(feature = "test-kit")]
 mod engine;
 pub(crate) mod faults;
 mod journal;
@@ -123,7 +125,7 @@ mod member;
 pub(crate) mod outputs;
 mod topics;
 
-#[cfg(not(keyway_no_test_kit))]
+#[cfg(feature = "test-kit")]
 pub use self::engine::{TestCluster, TestEngine};
 pub use self::journal::{Attempt, AttemptOutcome};
 pub use self::letters::TestLetter;
