@@ -77,15 +77,16 @@ mod workers;
 
 pub use api::{dead_letters, decode, hooks, trace};
 pub use base::metrics;
-#[cfg(feature = "serde")]
+
+/// What the workspace's other crates need beyond the public API. Not under semver.
 #[doc(hidden)]
-pub use engine::for_command;
-#[doc(hidden)]
-pub use engine::for_receipts;
-#[doc(hidden)]
-pub use engine::for_stages;
-#[doc(hidden)]
-pub use kafka::certificates as for_tls;
+pub mod __private {
+    #[cfg(feature = "serde")]
+    pub use crate::engine::for_command::*;
+    pub use crate::engine::for_receipts::*;
+    pub use crate::engine::for_stages::*;
+    pub use crate::kafka::certificates;
+}
 
 pub use keyway_causal::TopicId;
 pub use keyway_core::{Adaptive, Exhausted, LimitReason, Ordering};

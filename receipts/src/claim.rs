@@ -12,7 +12,7 @@
 use std::slice;
 use std::sync::atomic::Ordering;
 
-use keyway::for_receipts::{group_of_record, replay_of};
+use keyway::__private::{group_of_record, replay_of};
 use keyway::{Failure, Outcome, Output, Record, RecordOrigin};
 
 use crate::executor::{Executor, call, unexpected_result};

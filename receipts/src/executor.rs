@@ -3,7 +3,7 @@
 //! Every operation is a call of one SQL function, from text to text. That keeps adapters short, and a pooler that confuses
 //! prepared statements can't take one of ours for another.
 
-use keyway::for_receipts::conflict;
+use keyway::__private::conflict;
 use keyway::{Failure, FailureAction};
 
 const STATEMENT: &str = "SELECT keyway_receipts($1)";

@@ -1,7 +1,7 @@
 //! The stored form of a record's outputs: a JSON array, with bytes in base64. Unknown fields are ignored.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use keyway::for_receipts::{parts_of, restore_header};
+use keyway::__private::{parts_of, restore_header};
 use keyway::{Failure, Output};
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use keyway::for_receipts::{
+use keyway::__private::{
     DATABASE_RESTORED, PrunedRange, commit_ranges, committed_range, fingerprint, group_of_member,
     log_start, ranges_of_member, report_trouble,
 };

@@ -11,7 +11,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use keyway::for_receipts::{PrunedRange, ranges_of_record};
+use keyway::__private::{PrunedRange, ranges_of_record};
 use keyway::{Failure, Record, TopicId};
 
 use crate::Receipts;

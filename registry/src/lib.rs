@@ -5,11 +5,11 @@
     allow(dead_code, unused)
 )]
 
+#[doc(hidden)]
+pub mod __private;
 mod cache;
 mod client;
 mod codec;
-#[doc(hidden)]
-pub mod for_command;
 mod formats;
 mod grace;
 mod json_text;

@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Uri};
+use keyway::__private::certificates::{TRUSTSTORE_TO_PEM, keystore_to_pem};
 use keyway::ClientConfig;
-use keyway::for_tls::{TRUSTSTORE_TO_PEM, keystore_to_pem};
 use percent_encoding::percent_decode_str;
 
 use crate::formats::DecimalFraming;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
-use keyway::for_tls::{self, TRUSTSTORE_TO_PEM, keystore_to_pem};
+use keyway::__private::certificates::{self, TRUSTSTORE_TO_PEM, keystore_to_pem};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
@@ -61,7 +61,7 @@ pub(crate) fn connector_with(
     files: Option<&TlsFiles>,
     on_unsupported_key: impl FnOnce(&str) -> Result<(), TlsError>,
 ) -> Result<Connector, TlsError> {
-    let builder = ClientConfig::builder_with_provider(for_tls::crypto_provider())
+    let builder = ClientConfig::builder_with_provider(certificates::crypto_provider())
         .with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| TlsError::Ca(format!("can't be used: {error}")))?;
     let config = match files {
@@ -104,13 +104,13 @@ pub fn format_error_chain(error: &dyn std::error::Error) -> String {
 
 /// Returns the text of a PEM file. `jks_conversion` has the commands for a JKS file in its place.
 fn read_pem(path: &Path, jks_conversion: &str) -> Result<String, String> {
-    let bytes = for_tls::read_file(path).map_err(|error| format!("can't be read: {error}"))?;
-    if for_tls::is_jks(&bytes) {
+    let bytes = certificates::read_file(path).map_err(|error| format!("can't be read: {error}"))?;
+    if certificates::is_jks(&bytes) {
         return Err(format!(
             "names a JKS file: convert it with {jks_conversion}"
         ));
     }
-    for_tls::pem_text(&bytes)
+    certificates::pem_text(&bytes)
 }
 
 /// The error omits the parser's, which may quote a key.
@@ -139,7 +139,7 @@ impl Verifier {
     fn load(ca: Option<&Path>) -> Result<Self, TlsError> {
         let trusted = match ca {
             Some(path) => read_certificates(path, TRUSTSTORE_TO_PEM).map_err(TlsError::Ca)?,
-            None => for_tls::system_certificates()
+            None => certificates::system_certificates()
                 .map_err(|error| TlsError::Ca(format!("is not set, and {error}")))?,
         };
         Ok(Self {
@@ -181,7 +181,7 @@ impl TrustStore {
         roots.add_parsable_certificates(trusted.iter().cloned());
         let webpki = WebPkiServerVerifier::builder_with_provider(
             Arc::new(roots),
-            for_tls::crypto_provider(),
+            certificates::crypto_provider(),
         )
         .build();
         let webpki = webpki.map_err(|_| {
@@ -305,7 +305,7 @@ fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Id
     };
     let chain =
         read_certificates(certificate, &keystore_to_pem()).map_err(TlsError::Certificate)?;
-    let key = for_tls::crypto_provider().key_provider.load_private_key(key?).map_err(|_| {
+    let key = certificates::crypto_provider().key_provider.load_private_key(key?).map_err(|_| {
         IdentityError::UnsupportedKey(
             "must name a key of a supported type: RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
         )

@@ -1,7 +1,7 @@
 //! Chooses a stage's partition assignor.
 
+use keyway::__private::{prefer_sticky_assignor, use_range_assignor};
 use keyway::Builder;
-use keyway::for_stages::{prefer_sticky_assignor, use_range_assignor};
 
 use crate::error::Fault;
 

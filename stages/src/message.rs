@@ -2,9 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use keyway::__private::CopiedSchemaIds;
 use keyway::Record;
 use keyway::decode::Undecodable;
-use keyway::for_stages::CopiedSchemaIds;
 use keyway_causal::{LINEAGE_HEADER, is_reserved};
 
 use crate::time::from_unix_millis;

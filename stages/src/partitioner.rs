@@ -1,6 +1,6 @@
 //! The two common ways to choose a key's partition.
 
-use keyway::for_stages::crc32_partition_of;
+use keyway::__private::crc32_partition_of;
 use keyway::partition_of;
 
 /// How producers choose a key's partition. All producers of a fold's source must use the same one, or a key's records

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use keyway::__private::create_topic;
 use keyway::ClientConfig;
-use keyway::for_stages::create_topic;
 
 use crate::application::Application;
 use crate::error::{Fault, StageError};

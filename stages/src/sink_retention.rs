@@ -17,7 +17,7 @@
 
 use std::collections::HashMap;
 
-use keyway::for_stages::Retention;
+use keyway::__private::Retention;
 
 use crate::time::whole_millis;
 

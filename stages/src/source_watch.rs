@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
+use keyway::__private::adopt_client;
 use keyway::Engine;
-use keyway::for_stages::adopt_client;
 use keyway::group::Group;
 
 use crate::error::{Fault, StageError};

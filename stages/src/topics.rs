@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keyway::__private::Retention;
 use keyway::ClientConfig;
-use keyway::for_stages::Retention;
 use keyway::group::{Group, GroupError, OpenTransactions};
 
 use crate::application::Application;

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use keyway::for_stages::{
+use keyway::__private::{
     Sequencing, UpstreamGroup, declare_fold, honour_key_offsets, sequence, set_partitioner,
     without_lineage,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway::for_command::with_sample_timeout;
+use keyway::__private::with_sample_timeout;
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use keyway::{Builder, Engine, Keyway, Record, StartAt};
 use keyway_tests::cluster::{Cluster, client, send_blocking};

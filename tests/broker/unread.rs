@@ -6,7 +6,7 @@ mod restarts;
 
 use std::time::Duration;
 
-use keyway::for_command::{Level, Verdict};
+use keyway::__private::{Level, Verdict};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use keyway::{Status, Trouble, TroubleKind};
 use keyway_tests::cluster::{Cluster, Config};

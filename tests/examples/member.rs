@@ -280,7 +280,7 @@ fn start(arguments: &Arguments, handling: &Arc<HandlerState>) -> Engine {
     }
     if arguments.0.contains_key("sample_timeout") {
         let timeout = Duration::from_secs(arguments.number("sample_timeout", 0));
-        builder = keyway::for_command::with_sample_timeout(builder, timeout);
+        builder = keyway::__private::with_sample_timeout(builder, timeout);
     }
     if arguments.0.contains_key("budget") {
         builder = builder.memory_budget(arguments.number("budget", 0) as usize * 1024 * 1024);

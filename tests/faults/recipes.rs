@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use keyway::for_stages::crc32_partition_of;
+use keyway::__private::crc32_partition_of;
 use keyway::partition_of;
 use keyway_stages::WAKE_HEADER;
 use keyway_tests::cluster::{Cluster, Received, Record, set_session_timeout};

@@ -128,7 +128,7 @@ fn latest_wins_in_a_sequence_logs_a_warning() {
     };
     assert_eq!(warnings_after(builder()), 0);
     assert_eq!(
-        warnings_after(keyway::for_stages::sequence(builder(), Default::default())),
+        warnings_after(keyway::__private::sequence(builder(), Default::default())),
         1
     );
 }

@@ -5,7 +5,7 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use keyway::for_command::with_sample_timeout;
+use keyway::__private::with_sample_timeout;
 use keyway::{ClientConfig, Keyway, Observer, Record, StartAt, TopicPartition};
 use keyway_tests::wait;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use keyway::for_command::DEFAULT_MEMORY_BUDGET;
+use keyway::__private::DEFAULT_MEMORY_BUDGET;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::{ClientConfig, Message as _};
 use tokio::sync::Semaphore;

@@ -1,7 +1,7 @@
 //! Reads a topic's retention, and tells which copies of old records it would soon delete.
 
 use jiff::Timestamp;
-use keyway::for_command::Retention;
+use keyway::__private::Retention;
 use keyway::group::{Group, GroupError};
 
 /// Returns [`Retention::UNKNOWN`] for a topic whose settings this client can't read.

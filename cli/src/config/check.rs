@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use keyway::for_command::{check_clients, fetch_warning};
+use keyway::__private::{check_clients, fetch_warning};
 use serde::Serialize;
 
 use super::connect;

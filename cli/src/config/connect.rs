@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway::for_command::{
+use keyway::__private::{
     AssignorConflict, assignor_conflict, metadata_errors, nearest, supports_fencing,
 };
 use keyway::group::{Group, GroupError, OpenTransactions};

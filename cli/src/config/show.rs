@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use keyway::for_command::is_harmless;
+use keyway::__private::is_harmless;
 use serde::Serialize;
 
 use crate::cluster::CommandError;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, OpenTransactions};
 use keyway::{Reason, TopicPartition};
-use keyway_registry::for_command::decode_value;
+use keyway_registry::__private::decode_value;
 use keyway_registry::{Registry, VALUE_SCHEMA_ID_HEADER};
 use serde::Serialize;
 use serde_json::value::RawValue;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
-use keyway::for_command::Retention;
+use keyway::__private::Retention;
 use keyway::group::{Group, OpenTransactions, Rewrite, Transaction};
 use keyway::{Output, Record, TopicPartition};
 use keyway_offsets::{DEFAULT_CAP_CHARS, Limits, OffsetRange, Progress};

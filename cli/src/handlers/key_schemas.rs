@@ -9,9 +9,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
+use keyway::__private::looks_framed;
 use keyway::Record;
-use keyway::for_command::looks_framed;
-use keyway_registry::for_command::{has_key_id_header, split_schema_id};
+use keyway_registry::__private::{has_key_id_header, split_schema_id};
 
 const RUNBOOK: &str = "key-schema-changed";
 

@@ -462,7 +462,7 @@ fn is_retryable_failure(outcome: &Outcome) -> bool {
 /// Returns the error of a call that has outlasted `--handler-timeout`.
 fn timeout_error(timeout: Duration, hint: &str) -> keyway::Reason {
     let text = format!("no response within {timeout:?} (--handler-timeout){hint}");
-    keyway::for_command::timed_out(text)
+    keyway::__private::timed_out(text)
 }
 
 #[cfg(test)]

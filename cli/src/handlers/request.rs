@@ -3,10 +3,10 @@
 use std::sync::Once;
 
 use hyper::header::HeaderValue;
+use keyway::__private::looks_framed;
 use keyway::decode::Part;
-use keyway::for_command::looks_framed;
 use keyway::{Failure, Header, Outcome, Reason, Record};
-use keyway_registry::for_command::{decode_key, has_key_id_header};
+use keyway_registry::__private::{decode_key, has_key_id_header};
 use keyway_registry::{Decoded, Registry};
 
 use super::Settings;

@@ -1,6 +1,6 @@
 //! Names `--skip-tombstones` in the error of a record with a null value, which many services don't expect.
 
-use keyway::for_command::append_hint;
+use keyway::__private::append_hint;
 use keyway::{FailureAction, Outcome, Record};
 
 /// Adds the hint if this is the failure of a single tombstone. A batch that fails as a whole is split down to that.

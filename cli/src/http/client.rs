@@ -8,8 +8,8 @@ use hyper::body::Bytes;
 use hyper::http::uri::Authority;
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
-use keyway_registry::for_command::TlsError;
-pub(crate) use keyway_registry::for_command::{Connector, TlsFiles, format_error_chain};
+use keyway_registry::__private::TlsError;
+pub(crate) use keyway_registry::__private::{Connector, TlsFiles, format_error_chain};
 
 /// The hint for a URL that does not begin with a scheme.
 pub(crate) const MISSING_SCHEME: &str =
@@ -61,7 +61,7 @@ pub(crate) fn connector(
     [ca, certificate, key]: [&str; 3],
 ) -> Result<Connector, String> {
     let files = is_https(url).then_some(files);
-    keyway_registry::for_command::connector(files).map_err(|error| match error {
+    keyway_registry::__private::connector(files).map_err(|error| match error {
         TlsError::Ca(error) => format!("{ca} {error}"),
         TlsError::Certificate(error) => format!("{certificate} {error}"),
         TlsError::Key(error) => format!("{key} {error}"),

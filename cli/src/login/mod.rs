@@ -91,7 +91,7 @@ impl Login {
                 ))
             })?;
         }
-        keyway::for_command::translate_jaas(&mut client);
+        keyway::__private::translate_jaas(&mut client);
         let provider = self.provider(&mut client).map_err(CliError::BadInput)?;
         Ok(Connection {
             client,

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fmt, io, thread};
 
+use keyway::__private::{rotate_credentials, translate_jaas, watch_tls_file};
 use keyway::ClientConfig;
-use keyway::for_command::{rotate_credentials, translate_jaas, watch_tls_file};
 
 use crate::parse::text_file;
 use crate::properties::trimmed;

@@ -63,7 +63,7 @@ pub(crate) struct Args {
 
     /// Order records by a header or by the part of the key before a delimiter, such as a tenant id, instead of by the
     /// whole key. A record without the header is ordered by its key
-    #[arg(long, value_name = "header:NAME|prefix:DELIMITER", value_parser = keyway::for_command::key_selector, conflicts_with = "ordering")]
+    #[arg(long, value_name = "header:NAME|prefix:DELIMITER", value_parser = keyway::__private::key_selector, conflicts_with = "ordering")]
     pub(crate) order_by: Option<KeySelector>,
 
     /// Key isolation: leave the backlog of a stuck or slow key in Kafka, so that it never stalls its partition. Without
@@ -79,7 +79,7 @@ pub(crate) struct Args {
 
     /// Rate limit for reading the backlog of deferred keys [default: 16MiB/s, or twice the group consumer's rate if
     /// that is higher]
-    #[arg(long, value_name = "SIZE/s", value_parser = keyway::for_command::bytes_per_second)]
+    #[arg(long, value_name = "SIZE/s", value_parser = keyway::__private::bytes_per_second)]
     pub(crate) catch_up_rate: Option<u64>,
 
     /// Max concurrent handler calls. For spin it is capped at the number of cores, for noop and fail at 8 per core
@@ -174,7 +174,7 @@ pub(crate) struct Args {
     pub(crate) revoke_wait: Option<Duration>,
 
     /// Memory for fetched and buffered records [default: 256MiB]
-    #[arg(long, value_name = "SIZE", value_parser = keyway::for_command::size)]
+    #[arg(long, value_name = "SIZE", value_parser = keyway::__private::size)]
     pub(crate) memory_budget: Option<usize>,
 
     /// Give the handler up to N records in one call
@@ -191,7 +191,7 @@ pub(crate) struct Args {
     pub(crate) batch_wait: Option<Duration>,
 
     /// With --batch: max size of a batch's records. A larger record forms a batch of its own [default: 1MiB]
-    #[arg(long, value_name = "SIZE", value_parser = keyway::for_command::size, requires = "batch")]
+    #[arg(long, value_name = "SIZE", value_parser = keyway::__private::size, requires = "batch")]
     pub(crate) batch_bytes: Option<usize>,
 
     /// With --batch: allow several records of one key in a batch. The handler must keep their order

@@ -19,7 +19,7 @@ pub(crate) struct Filter {
 
 impl Filter {
     pub(crate) fn apply(&self, builder: Builder) -> Builder {
-        keyway::for_command::with_filter(builder, self.skip_tombstones, self.only_header.clone())
+        keyway::__private::with_filter(builder, self.skip_tombstones, self.only_header.clone())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use keyway::for_command::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
+use keyway::__private::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 
 const MIB: usize = 1 << 20;
 

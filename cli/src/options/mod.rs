@@ -21,7 +21,7 @@ pub(crate) mod traces;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use keyway::for_command::default_commit_interval;
+use keyway::__private::default_commit_interval;
 
 use self::guard::Guard;
 pub(crate) use self::plan::Plan;

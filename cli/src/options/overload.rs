@@ -12,7 +12,7 @@ use crate::parse;
 pub(crate) struct Overload {
     /// Lower the concurrency when latency rises, for a server that queues requests instead of rejecting them. With
     /// observe, only the status and the metrics show that limit. Rejections lower the concurrency without this option
-    #[arg(long, value_name = "enforce|observe|off", num_args = 0..=1, default_missing_value = "enforce", value_parser = keyway::for_command::adaptive)]
+    #[arg(long, value_name = "enforce|observe|off", num_args = 0..=1, default_missing_value = "enforce", value_parser = keyway::__private::adaptive)]
     adaptive: Option<Adaptive>,
 
     /// Start each record no earlier than this long after its timestamp

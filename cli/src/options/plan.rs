@@ -167,16 +167,16 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
         builder = builder.causal(causal(args)?);
     }
     if args.until_idle.is_some() || args.until_end {
-        builder = keyway::for_command::until_idle(builder);
+        builder = keyway::__private::until_idle(builder);
     }
     if options.guard.forbids_breakers(args) {
-        builder = keyway::for_command::without_tenant_breakers(builder);
+        builder = keyway::__private::without_tenant_breakers(builder);
     }
     let builder = options.filter.apply(builder);
     let builder = options
         .overload
         .apply(options.tenants.apply(builder), args.dead_letter.is_some())?;
-    options.traces.apply(keyway::for_command::serve_as_command(
+    options.traces.apply(keyway::__private::serve_as_command(
         builder,
         options.serve.has_admin_api(),
     ))

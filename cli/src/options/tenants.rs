@@ -10,7 +10,7 @@ pub(crate) struct TenantOptions {
     /// Isolate tenants from each other's bursts, quotas and outages. A record's tenant is a header, or the part of its key
     /// before a delimiter. Keys stay in order, and a tenant's backlog stays in Kafka. A stuck key blocks a share of its
     /// tenant, so use --dead-letter or --expire-after too
-    #[arg(long, value_name = "header:NAME|prefix:DELIMITER", value_parser = keyway::for_command::key_selector, conflicts_with = "order_by")]
+    #[arg(long, value_name = "header:NAME|prefix:DELIMITER", value_parser = keyway::__private::key_selector, conflicts_with = "order_by")]
     tenant: Option<KeySelector>,
 
     /// Lanes of each tenant in a partition, and so its max concurrent calls there. Change it only while no key is deferred

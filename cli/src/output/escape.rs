@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-use keyway::for_command::is_unsafe;
+use keyway::__private::is_unsafe;
 use serde::Serialize;
 
 /// Returns the text as one line, with unsafe characters written as in Rust: `\n`, `\u{1b}`.

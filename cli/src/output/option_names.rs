@@ -29,7 +29,7 @@ pub(crate) fn install(command: &clap::Command) {
     let renamed = RENAMED
         .iter()
         .map(|&(setting, option)| (setting.to_owned(), option.to_owned()));
-    keyway::for_command::show_settings_as_options(same_name.chain(renamed));
+    keyway::__private::show_settings_as_options(same_name.chain(renamed));
 }
 
 fn run_options(command: &clap::Command) -> impl Iterator<Item = &str> {

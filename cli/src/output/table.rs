@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use keyway::for_command::is_unsafe;
+use keyway::__private::is_unsafe;
 
 /// The max width of a column in characters, enough for any topic name. A longer cell shifts only its own row.
 const MAX_COLUMN_CHARS: usize = 256;
@@ -69,7 +69,7 @@ pub(crate) fn or_unknown(value: Option<impl Display>) -> String {
     value.map_or_else(|| "?".to_owned(), |value| value.to_string())
 }
 
-pub(crate) use keyway::for_command::with_separators;
+pub(crate) use keyway::__private::with_separators;
 
 /// Formats a count with its noun: `1 partition`, `2 partitions`.
 pub(crate) fn pluralize(count: usize, noun: &str) -> String {

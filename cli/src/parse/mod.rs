@@ -4,7 +4,7 @@ mod offsets;
 pub(crate) mod start;
 pub(crate) mod text_file;
 
-pub(crate) use keyway::for_command::{
+pub(crate) use keyway::__private::{
     boolean as switch, count, duration, number, rate, span, timeout,
 };
 use keyway::{Exhausted, Retry};

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use keyway::__private::Verdict;
 use keyway::Status;
-use keyway::for_command::Verdict;
 
 use crate::options::Options;
 use crate::output::table::with_separators;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway::for_command::stored_error;
+use keyway::__private::stored_error;
 use keyway::{Observer, Record, TopicPartition};
 
 use super::events::EventLog;

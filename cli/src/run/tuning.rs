@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::{io, thread};
 
-use keyway::for_command::check_rate;
+use keyway::__private::check_rate;
 use keyway::{LimitError, Limits, Rate};
 use signal_hook::iterator::Signals;
 

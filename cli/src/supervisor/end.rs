@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keyway::for_command::{OffsetTargets, partition_list};
+use keyway::__private::{OffsetTargets, partition_list};
 use keyway::group::{Group, GroupError};
 use keyway::{Status, TopicPartition};
 

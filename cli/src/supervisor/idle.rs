@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use keyway::for_command::hidden_by_transaction;
+use keyway::__private::hidden_by_transaction;
 use keyway::{PartitionStatus, Status, TroubleKind};
 
 /// How long to wait, on top of the idle time, for a partition that delivers neither a record nor EOF. This is

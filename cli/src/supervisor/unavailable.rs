@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use keyway::for_command::is_fully_rejected;
+use keyway::__private::is_fully_rejected;
 use keyway::{NotReady, Status};
 
 /// The timeout for problems that an operator has to fix: a missing topic or ACL, or brokers that were never reached.

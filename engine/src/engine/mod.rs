@@ -3,9 +3,9 @@
 pub(crate) mod builder;
 mod fetch_sample;
 #[cfg(feature = "serde")]
-pub mod for_command;
-pub mod for_receipts;
-pub mod for_stages;
+pub(crate) mod for_command;
+pub(crate) mod for_receipts;
+pub(crate) mod for_stages;
 #[cfg(feature = "signal")]
 pub(crate) mod signal;
 mod startup_log;

@@ -1,7 +1,7 @@
 //! The co-partitioned scope reports topics whose producers use different partitioners.
 
+use keyway::__private::crc32_partition_of;
 use keyway::causality::HEADER;
-use keyway::for_stages::crc32_partition_of;
 use keyway::testing::TestCluster;
 use keyway::{Causal, partition_of};
 

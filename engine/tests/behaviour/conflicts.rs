@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use keyway::for_receipts::conflict;
+use keyway::__private::conflict;
 use keyway::{Builder, Exhausted, Failure, Outcome, Record, Retry};
 use serde_json::json;
 use tracing::field::Field;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use keyway::__private::{filtered, key_selector, with_filter};
 use keyway::causality::HEADER;
-use keyway::for_command::{filtered, key_selector, with_filter};
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{
     Builder, Circuit, CircuitStatus, CommitMode, DeadLetters, Exhausted, Failure, Outcome, Record,

@@ -121,7 +121,7 @@ fn rationing_has_exceptions() {
     };
     assert_eq!(dead_letters("bad", |builder| builder), 1);
     assert_eq!(dead_letters("invalid", |builder| builder), 3);
-    assert_eq!(dead_letters("bad", keyway::for_command::until_idle), 3);
+    assert_eq!(dead_letters("bad", keyway::__private::until_idle), 3);
     assert_eq!(dead_letters("bad", |builder| builder.record_limit(10)), 3);
     let once =
         |builder: Builder| builder.retry(Retry::every(SECOND).attempts(1, Exhausted::DeadLetter));

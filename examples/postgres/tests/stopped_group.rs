@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use deadpool_postgres::Pool;
-use keyway::for_receipts::PrunedRange;
+use keyway::__private::PrunedRange;
 use keyway::offsets::Offset;
 use keyway::{
     Assigned, Builder, CommitMode, Engine, Failure, Keyway, MapFormat, Outcome, Record, Rider,

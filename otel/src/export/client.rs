@@ -33,8 +33,9 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(receiver: &Receiver) -> Result<Self, HttpError> {
-        let tls = ClientConfig::builder_with_provider(keyway::for_tls::crypto_provider())
-            .with_safe_default_protocol_versions()?;
+        let tls =
+            ClientConfig::builder_with_provider(keyway::__private::certificates::crypto_provider())
+                .with_safe_default_protocol_versions()?;
         let tls = match receiver.url.scheme_str() {
             Some("https") => tls.with_root_certificates(system_roots()?),
             _ => tls.with_root_certificates(RootCertStore::empty()),
@@ -104,7 +105,7 @@ impl Drop for Client {
 
 fn system_roots() -> Result<RootCertStore, HttpError> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(keyway::for_tls::system_certificates()?);
+    roots.add_parsable_certificates(keyway::__private::certificates::system_certificates()?);
     if roots.is_empty() {
         return Err(
             "no CA certificates were found: set SSL_CERT_FILE to a PEM file with the receiver's CA"

@@ -2,8 +2,8 @@
 
 use keyway::decode::{Decode, Part};
 use keyway::testing::TestRecord;
+use keyway_registry::__private::decode_key;
 use keyway_registry::SchemaId;
-use keyway_registry::for_command::decode_key;
 use serde_json::{Value, json};
 
 use crate::avro::record;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use keyway::ClientConfig;
 use keyway::decode::Decode;
-use keyway_registry::for_command::{self, TlsError, TlsFiles};
+use keyway_registry::__private::{self, TlsError, TlsFiles};
 use keyway_registry::{Registry, SetupError};
 use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::crypto::aws_lc_rs;
@@ -277,7 +277,7 @@ fn unsupported_key_is_skipped() {
             key: Some(file.path().into()),
         };
         assert!(matches!(
-            for_command::connector(Some(&files)),
+            __private::connector(Some(&files)),
             Err(TlsError::Key(_))
         ));
     }

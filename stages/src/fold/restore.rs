@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Instant;
 
-use keyway::for_stages::{check_changelog, current_topic_id};
+use keyway::__private::{check_changelog, current_topic_id};
 use keyway::hooks::Preparation;
 use keyway::{Record, TopicPartition};
 

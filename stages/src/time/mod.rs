@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub(crate) use self::ticks::{MIN_TICK_INTERVAL, Ticks, read_tick};
 pub use self::wakes::WAKE_HEADER;
 pub(crate) use self::wakes::Wakes;
-pub(crate) use keyway::for_stages::wake_time as scheduled_wake_time;
+pub(crate) use keyway::__private::wake_time as scheduled_wake_time;
 
 #[derive(Clone)]
 pub(crate) enum Clock {

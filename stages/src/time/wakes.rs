@@ -17,7 +17,7 @@ use super::outbox::Outbox;
 use crate::store::Shared;
 
 /// The header of a wake record. Its value is the scheduled time, in decimal Unix milliseconds.
-pub const WAKE_HEADER: &str = keyway::for_stages::WAKE_HEADER;
+pub const WAKE_HEADER: &str = keyway::__private::WAKE_HEADER;
 
 /// The memory limit for one partition's unacknowledged wake records. It allows about 1,000 records, each counted as its
 /// key plus an overhead.

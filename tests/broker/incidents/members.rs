@@ -22,7 +22,7 @@ fn engine(configure: impl FnOnce(Builder) -> Builder) -> TestEngine {
         .group("billing")
         .topics(["orders"])
         .log_keys(true);
-    TestEngine::new(configure(keyway::for_command::serve_as_command(
+    TestEngine::new(configure(keyway::__private::serve_as_command(
         builder, true,
     )))
     .expect("a valid configuration")
@@ -351,7 +351,7 @@ fn hour_with_bursts_and_old_timestamps_raises_no_warning() {
             SECOND * if second < 1_800 { 30 } else { 300 },
         );
         let status = engine.advance(SECOND).status();
-        let verdict = keyway::for_command::Verdict::of_member(&status, &status.health);
+        let verdict = keyway::__private::Verdict::of_member(&status, &status.health);
         assert_eq!(
             (verdict.level.severity().unwrap_or(0), status.troubles.len()),
             (0, 0),

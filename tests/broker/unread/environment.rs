@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keyway::for_command::Level;
+use keyway::__private::Level;
 use keyway::{NotReady, Status, TroubleKind};
 use keyway_tests::cluster::{Cluster, PROTECTED, READER, Resource};
 use keyway_tests::proxy::Proxy;

@@ -7,7 +7,7 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use keyway::for_command::{Level, Observation, Subject, Verdict};
+use keyway::__private::{Level, Observation, Subject, Verdict};
 use keyway::group::{Group, GroupError, Liveness};
 use keyway::{Trouble, Window};
 

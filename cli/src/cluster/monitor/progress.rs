@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway::for_command::{Lag, LagTrends, Trend, trouble};
+use keyway::__private::{Lag, LagTrends, Trend, trouble};
 use keyway::{TopicPartition, Trouble, TroubleKind};
 
 use crate::cluster::position::PartitionPosition;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use keyway::__private::Retention;
 use keyway::Output;
 use keyway::dead_letters::DeadLetter;
-use keyway::for_command::Retention;
 use keyway::group::Group;
 
 use super::{Args, Report};

@@ -37,7 +37,7 @@ impl Snapshots {
         match path.trim_end_matches('/') {
             _ if method != "GET" => Answer::text(405, "only GET is allowed"),
             "" => Answer::page(),
-            "/runbook" => keyway::for_command::runbook(),
+            "/runbook" => keyway::__private::runbook(),
             "/live" => Answer::text(200, "live"),
             "/ready" if self.was_ready => Answer::text(200, "ready"),
             "/ready" => Answer::text(503, "the groups have not been read yet"),

@@ -8,7 +8,7 @@ use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
 use hyper::header::TRANSFER_ENCODING;
 use hyper::http::response::Parts;
-use keyway::for_command::timed_out;
+use keyway::__private::timed_out;
 use keyway::{Failure, Reason};
 use tokio::time::{Instant, timeout_at};
 

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::ffi::OsString;
 
+use keyway::__private::nearest;
 use keyway::ClientConfig;
-use keyway::for_command::nearest;
 use keyway::rdkafka::error::KafkaError;
 use keyway::rdkafka::types::RDKafkaConfRes;
 

@@ -7,7 +7,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use clap::ArgAction;
-use keyway::for_command::nearest;
+use keyway::__private::nearest;
 use toml::de::{DeTable, DeValue};
 
 use super::command_line::{FILE, OptionDefinitions};

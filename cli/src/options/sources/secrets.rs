@@ -1,6 +1,6 @@
 //! Decides which settings may hold a secret, so that children don't get the variables that they were read from.
 
-use keyway::for_command::is_harmless;
+use keyway::__private::is_harmless;
 
 /// Endings of the properties that name a user or a file. The log hides their values, but a variable in them opens nothing,
 /// and a child may need it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use keyway::for_stages::{Sequencing, sequence};
+use keyway::__private::{Sequencing, sequence};
 use keyway::testing::{TestEngine, TestRecord, topic_id};
 use keyway::{Causal, CommitMode, Outcome, Output, Record};
 use keyway_causal::{Channel, HEADER, LINEAGE_HEADER, Lineage, Position};
