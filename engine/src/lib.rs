@@ -86,6 +86,8 @@ pub mod __private {
     pub use crate::engine::for_receipts::*;
     pub use crate::engine::for_stages::*;
     pub use crate::kafka::certificates;
+    #[cfg(feature = "test-kit")]
+    pub use crate::testing::engine::cluster::admin as test_kit;
 }
 
 pub use keyway_causal::TopicId;

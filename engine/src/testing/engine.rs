@@ -15,7 +15,7 @@ mod results;
 
 mod operator;
 
-mod cluster;
+pub(crate) mod cluster;
 
 #[cfg(test)]
 mod foreign_commit_tests;

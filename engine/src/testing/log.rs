@@ -27,7 +27,7 @@ pub(crate) const LEADER_EPOCH: i32 = 0;
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct TestRecord {
-    parts: RecordParts,
+    pub(super) parts: RecordParts,
 }
 
 impl TestRecord {
@@ -66,13 +66,6 @@ impl TestRecord {
     /// Sets the producer's timestamp, in milliseconds since 1970. By default the record has none.
     pub fn timestamp(mut self, millis: i64) -> Self {
         self.parts.timestamp = Some(Timestamp::Created(millis));
-        self
-    }
-
-    /// Leaves this many offsets empty before the record, as compaction does. For Keyway's own tests, and not under semver.
-    #[doc(hidden)]
-    pub fn after_gap(mut self, offsets: u32) -> Self {
-        self.parts.offset = offsets.into();
         self
     }
 

@@ -116,7 +116,7 @@ pub(crate) mod memory;
 pub(crate) mod mock;
 
 #[cfg(feature = "test-kit")]
-mod engine;
+pub(crate) mod engine;
 pub(crate) mod faults;
 mod journal;
 mod letters;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use keyway::__private::test_kit;
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway::testing::TestCluster;
 use keyway::{Builder, Causal, ClientConfig, Keyway, Output, Record, StartAt};
@@ -137,7 +138,7 @@ fn deleted_holder_loses_the_frontier() {
         let holders = two_holders(&mut cluster);
         cluster.engine(GROUP).stop(SECOND).expect("a clean stop");
         for (holder, _) in &holders[deleted] {
-            cluster.recreate_topic(holder);
+            test_kit::recreate_topic(&mut cluster, holder);
         }
         cluster.send(Output::to(topic(MANY - 1)));
         cluster.start(builder(MANY)).expect("a valid builder");

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use keyway::__private::test_kit;
+
 use super::Harness;
 use crate::stage::Order;
 use crate::time::whole_millis;
@@ -46,8 +48,8 @@ impl Harness {
     #[track_caller]
     pub fn delay(&mut self, stage: &str, time: Duration) -> &mut Self {
         let millis = whole_millis(time.min(super::MAX_ADVANCE));
-        self.engine(stage)
-            .delay_fetches(Duration::from_millis(millis.unsigned_abs()));
+        let time = Duration::from_millis(millis.unsigned_abs());
+        test_kit::delay_fetches(self.engine(stage), time);
         self.delays.ends.insert(self.cluster.wall_millis() + millis);
         self
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use keyway::__private::test_kit;
 use keyway::ClientConfig;
 use keyway::testing::{TestCluster, TestEngine};
 
@@ -221,7 +222,7 @@ impl Harness {
     fn start(&mut self, stage: &Stage) -> Arc<Wiring> {
         let clock = Clock::Test(Arc::clone(&self.clock));
         let metadata_of = |changelog: &str| {
-            let id = self.cluster.topic_id(&self.application.topic(changelog));
+            let id = test_kit::topic_id(&self.cluster, &self.application.topic(changelog));
             ChangelogMetadata {
                 partitions: self.partitions as usize,
                 id: Some((u128::from_be_bytes(id.bytes()) ^ self.id_salt).to_be_bytes()),

@@ -1,6 +1,6 @@
 //! Several engines on one log, with one clock.
 
-mod admin;
+pub mod admin;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -275,12 +275,6 @@ impl TestCluster {
 }
 
 impl TestEngine {
-    /// Fetches nothing for `time` from now. A longer delay that is in effect stays.
-    #[doc(hidden)]
-    pub fn delay_fetches(&mut self, time: Duration) {
-        self.log.fetches_from = self.log.fetches_from.max(self.timestamp().after(time));
-    }
-
     /// Returns the partitions of this engine's topics that its group has never been assigned.
     fn unseen_partitions(&self) -> Vec<TopicPartition> {
         let written = self.log.records.lock();

@@ -11,6 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use keyway::__private::test_kit;
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{
     Ack, BatchOutcome, Builder, DeadLetters, Exhausted, Failure, Outcome, Record, RecordStream,
@@ -131,7 +132,7 @@ impl Run {
             while let Some((number, input)) = pending.next_if(|(_, input)| input.arrives_at <= now)
             {
                 let partition = (input.key % scenario.partitions) as i32;
-                let record = TestRecord::new("t", partition).after_gap(input.gap);
+                let record = test_kit::after_gap(TestRecord::new("t", partition), input.gap);
                 engine.feed_record(
                     record
                         .key(input.key.to_be_bytes())

@@ -8,6 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use fastrand::Rng;
+use keyway::__private::test_kit;
 use keyway::causality::{Causes, Channel, HEADER, Position};
 use keyway::{Output, TopicPartition};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset, Progress};
@@ -215,7 +216,7 @@ impl World {
     fn new_upstream(&mut self) -> Channel {
         self.upstream_partitions += 1;
         Channel::new(
-            self.test.cluster().topic_id("upstream"),
+            test_kit::topic_id(self.test.cluster(), "upstream"),
             self.upstream_partitions,
         )
         .unwrap()
@@ -223,7 +224,7 @@ impl World {
 
     fn send(&mut self, partition @ (topic, number): Partition, sent: Sent, bytes: usize) {
         let cluster = self.test.cluster();
-        let questions = Channel::from_kafka(cluster.topic_id(QUESTIONS), number);
+        let questions = Channel::from_kafka(test_kit::topic_id(cluster, QUESTIONS), number);
         let mut stamp = Causes::new();
         for (channel, offset) in [questions.zip(sent.question), sent.upstream.zip(Some(0))]
             .into_iter()
@@ -251,17 +252,21 @@ impl World {
                     } else {
                         0
                     });
-                    cluster.reset_offset(GROUP, &TopicPartition::new(topic, number), to.unwrap());
+                    test_kit::reset_offset(
+                        cluster,
+                        GROUP,
+                        &TopicPartition::new(topic, number),
+                        to.unwrap(),
+                    );
                 }
             }
-            Incident::ExpireOffsets => _ = cluster.expire_offsets(GROUP),
+            Incident::ExpireOffsets => test_kit::expire_offsets(cluster, GROUP),
             Incident::RecreateChangelogs => {
-                cluster
-                    .recreate_topic(CHANGELOGS[0])
-                    .recreate_topic(CHANGELOGS[1]);
+                test_kit::recreate_topic(cluster, CHANGELOGS[0]);
+                test_kit::recreate_topic(cluster, CHANGELOGS[1]);
             }
             Incident::RecreateTopic(topic) => {
-                cluster.recreate_topic(topic);
+                test_kit::recreate_topic(cluster, topic);
                 self.records
                     .extend((0..PARTITIONS).map(|number| ((topic, number), Vec::new())));
                 for sent in self
@@ -348,11 +353,8 @@ impl World {
             .filter(|_| cluster.engine(GROUP).ended().is_none())?;
         self.drain(program);
         let (journal, before) = (SharedJournal::default(), self.commits());
-        let mut canary = self
-            .test
-            .cluster()
-            .run_canary(canary.engine(&journal), STEP * 20)
-            .unwrap();
+        let mut canary =
+            test_kit::run_canary(self.test.cluster(), canary.engine(&journal), STEP * 20).unwrap();
         let life = Life {
             journal: std::mem::take(&mut *journal.lock().unwrap()),
             before,
@@ -378,10 +380,8 @@ impl World {
         let overlaps = self.shape.deploys_overlap && cluster.get(GROUP).is_some();
         let kept = self.shape.idle_topics().next().filter(|_| overlaps);
         if let Some(topic) = kept {
-            cluster
-                .overlap_members(GROUP, true)
-                .engine(GROUP)
-                .lose(topic, 0);
+            test_kit::overlap_members(cluster, GROUP, true);
+            cluster.engine(GROUP).lose(topic, 0);
         }
         if program.is_stage {
             _ = self.test.redeploy(program.application(journal));
@@ -390,10 +390,10 @@ impl World {
         }
         let cluster = self.test.cluster();
         if self.shape.has_long_logs {
-            cluster.set_scan_window(GROUP, SHORT_SCAN_WINDOW);
+            test_kit::set_scan_window(cluster, GROUP, SHORT_SCAN_WINDOW);
         }
         if let Some(topic) = kept {
-            cluster.run_uncommitted().overlap_members(GROUP, false);
+            test_kit::overlap_members(cluster.run_uncommitted(), GROUP, false);
             cluster.engine(GROUP).assign(topic, 0);
         }
     }
