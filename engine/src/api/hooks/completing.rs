@@ -69,14 +69,6 @@ impl<'t> Completing<'t> {
             Carried::Nothing | Carried::Letter { .. } => None,
         })
     }
-
-    /// Returns the offsets of the records that the transaction completes by skipping or dead-lettering them.
-    #[doc(alias = "skipped")]
-    pub fn passed_over(&self) -> impl Iterator<Item = i64> {
-        let staged = self.staged.iter();
-        let others = staged.filter(|staged| !matches!(staged.carried, Carried::Outputs(_)));
-        others.map(|staged| staged.at.offset.get())
-    }
 }
 
 impl fmt::Debug for Completing<'_> {

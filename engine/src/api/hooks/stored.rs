@@ -43,9 +43,4 @@ impl<'c> Stored<'c> {
     pub fn output_end(&self, partition: &TopicPartition) -> Option<i64> {
         self.ends.get(partition).copied()
     }
-
-    /// Returns the [`output_end`](Self::output_end) of each partition that has one.
-    pub fn output_ends(&self) -> impl Iterator<Item = (&'c TopicPartition, i64)> + use<'c> {
-        self.ends.iter().map(|(partition, end)| (partition, *end))
-    }
 }

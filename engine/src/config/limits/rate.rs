@@ -58,11 +58,6 @@ impl Rate {
         }
     }
 
-    /// The rate in records a second, rounded down.
-    const fn records_per_second(self) -> u32 {
-        (self.per_minute / SECONDS_PER_MINUTE) as u32
-    }
-
     /// The rate in records a minute.
     pub const fn records_per_minute(self) -> u64 {
         self.per_minute
@@ -71,7 +66,7 @@ impl Rate {
     pub(crate) fn check(self, setting: &'static str) -> Result<(), BuildError> {
         in_range(
             setting,
-            self.records_per_second(),
+            self.per_minute / SECONDS_PER_MINUTE,
             (1..=MAX_PER_MINUTE).contains(&self.per_minute),
             "from 1 record a minute to 10,000,000 a second; leave it out for no limit",
         )

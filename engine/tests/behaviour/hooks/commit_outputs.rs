@@ -240,24 +240,21 @@ fn state_matches_commits_under_random_faults() {
 }
 
 #[test]
-fn skipped_records_are_listed_separately() {
+fn done_omits_skipped_records() {
     let builder = base_builder().handler(|record: &Record| match record.offset() {
         0 => Outcome::Skip,
         1 => Outcome::Failed(Failure::give_up("no")),
         _ => Outcome::Done,
     });
     let mut engine = engine(builder.commit_outputs(|completing| {
-        let log = (
-            completing.offset(),
-            Vec::from_iter(completing.passed_over()),
-        );
+        let offset = completing.offset();
         for record in completing.done() {
-            record.send(Output::to("out").value(format!("{log:?} {:?}", record.value())));
+            record.send(Output::to("out").value(format!("{offset} {:?}", record.value())));
         }
         Ok(())
     }));
     engine.feed_all("t", 0, [("k", [7]); 3]).commit();
-    assert_eq!(output_values(&engine), ["(3, [0, 1]) Some([7])"]);
+    assert_eq!(output_values(&engine), ["3 Some([7])"]);
 }
 
 #[test]
