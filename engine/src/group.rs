@@ -27,4 +27,4 @@ pub use crate::admin::{
     Rewrite, Sender, Transaction,
 };
 pub use crate::api::errors::group::GroupError;
-pub use crate::kafka::{MemberAssignment, Rights};
+pub use crate::kafka::MemberAssignment;

@@ -81,11 +81,14 @@ pub use base::metrics;
 /// What the workspace's other crates need beyond the public API. Not under semver.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::admin::{
+        all_groups, group_rights, topic_rights, topics_matching, topics_read_by,
+    };
     #[cfg(feature = "serde")]
     pub use crate::engine::for_command::*;
     pub use crate::engine::for_receipts::*;
     pub use crate::engine::for_stages::*;
-    pub use crate::kafka::certificates;
+    pub use crate::kafka::{Rights, certificates};
     #[cfg(feature = "test-kit")]
     pub use crate::testing::engine::cluster::admin as test_kit;
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use keyway::__private::{
-    AssignorConflict, assignor_conflict, metadata_errors, nearest, supports_fencing,
+    AssignorConflict, assignor_conflict, group_rights, metadata_errors, nearest, supports_fencing,
+    topic_rights, topics_matching,
 };
 use keyway::group::{Group, GroupError, OpenTransactions};
 use keyway::{Keyway, StopReason};
@@ -32,7 +33,7 @@ pub(super) fn check(
     checks: &mut Checks,
 ) -> Result<(), GroupError> {
     let group = connection.open(timeout, OpenTransactions::LookPast)?;
-    let result = group.topics_matching("^.*").and_then(|existing_topics| {
+    let result = topics_matching(&group, "^.*").and_then(|existing_topics| {
         checks.add(
             "brokers",
             CheckResult::Ok,
@@ -99,7 +100,7 @@ impl Cluster<'_> {
             self.check_key_isolation(&sources)?;
         }
         let name = format!("group {}", self.group.id());
-        let rights = self.group.rights();
+        let rights = group_rights(&self.group);
         let is_group_visible = rights.is_ok();
         match rights {
             Ok(rights) => self.acl(name, Acl::Read, rights.read),
@@ -182,7 +183,7 @@ impl Cluster<'_> {
             .cloned()
             .partition(|topic| topic.starts_with('^'));
         for pattern in patterns {
-            let matches = self.group.topics_matching(&pattern)?;
+            let matches = topics_matching(&self.group, &pattern)?;
             if matches.is_empty() {
                 let detail =
                     "the pattern does not match the whole name of any topic visible to this client";
@@ -196,7 +197,7 @@ impl Cluster<'_> {
 
     fn topic(&mut self, role: &str, topic: &str, acl: Acl) -> Result<(), GroupError> {
         let name = format!("{role} {topic}");
-        match (self.group.topic_rights(topic)?, acl) {
+        match (topic_rights(&self.group, topic)?, acl) {
             (Some(rights), Acl::Read) => self.acl(name, acl, rights.read),
             (Some(rights), Acl::Write) => self.acl(name, acl, rights.write),
             (None, _) => {
@@ -242,7 +243,8 @@ impl Cluster<'_> {
             if !self.existing_topics.contains(topic) {
                 return Ok(());
             }
-            let Some(bytes) = self.group.max_message_bytes(topic)? else {
+            let limit = self.group.topic_setting(topic, "max.message.bytes")?;
+            let Some(bytes) = limit.and_then(|bytes| bytes.parse::<u64>().ok()) else {
                 let detail = format!(
                     "max.message.bytes of {topic} can't be read without the DescribeConfigs ACL"
                 );

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use keyway::__private::all_groups;
 use keyway::group::GroupError;
 use serde::Serialize;
 
@@ -46,7 +47,7 @@ struct GroupSummary {
 
 pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let admin_clients = args.cluster_args.admin_clients()?;
-    let names = admin_clients.cluster()?.all_groups()?;
+    let names = all_groups(&admin_clients.cluster()?)?;
     let mut groups = query_each(&names, |name| GroupSummary::of(&admin_clients, name));
     groups.sort_by(|entry, other| entry.group.cmp(&other.group));
     let report = Report { groups };

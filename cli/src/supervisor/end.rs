@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keyway::__private::{OffsetTargets, partition_list};
+use keyway::__private::{OffsetTargets, partition_list, topics_matching};
 use keyway::group::{Group, GroupError};
 use keyway::{Status, TopicPartition};
 
@@ -114,7 +114,7 @@ fn watch(group: &Group, topics: &[String], updates: &Sender<Update>) {
 fn log_ends(group: &Group, topics: &[String]) -> Result<Option<OffsetTargets>, GroupError> {
     let mut names = BTreeSet::new();
     for topic in topics {
-        let matches = group.topics_matching(topic)?;
+        let matches = topics_matching(group, topic)?;
         if matches.is_empty() {
             return Ok(None);
         }

@@ -8,31 +8,6 @@ use super::{Group, GroupError, LogEnd, MAX_PARTITIONS_PER_REQUEST, PerPartition}
 use crate::kafka::{AdminClient, ClientError, TopicPartition};
 
 impl Group {
-    /// Returns the names of all consumer groups visible to this client, sorted.
-    ///
-    /// # Errors
-    /// When any broker does not respond.
-    #[doc(alias = "list_consumer_groups")]
-    pub fn all_groups(&self) -> Result<Vec<String>, GroupError> {
-        let mut names = self.query(CLUSTER, "the cluster's groups", AdminClient::group_names)?;
-        names.sort_unstable();
-        // A group may be listed by two brokers while its coordinator moves.
-        names.dedup();
-        Ok(names)
-    }
-
-    /// Returns the topics in which another group has committed offsets or assigned partitions, sorted. Unlike
-    /// [`Group::topics`], this needs no client for each group.
-    ///
-    /// # Errors
-    /// When the request times out, or the client is not authorized to describe that group.
-    pub fn topics_read_by(&self, group: &str) -> Result<Vec<String>, GroupError> {
-        let group = group.to_owned();
-        let request = move |admin: &AdminClient, remaining| admin.topics_read_by(&group, remaining);
-        self.query(CLUSTER, "the group's topics", request)
-            .map(Vec::from_iter)
-    }
-
     /// Connects with a second client and returns whether the brokers fence transactions by group generation; `None` if
     /// they don't list `TxnOffsetCommit`.
     #[cfg(any(test, feature = "serde"))]
@@ -143,4 +118,29 @@ impl Group {
         }
         Ok(all)
     }
+}
+
+/// Returns the names of all consumer groups visible to this client, sorted.
+///
+/// # Errors
+/// When any broker does not respond.
+pub fn all_groups(cluster: &Group) -> Result<Vec<String>, GroupError> {
+    let mut names = cluster.query(CLUSTER, "the cluster's groups", AdminClient::group_names)?;
+    names.sort_unstable();
+    // A group may be listed by two brokers while its coordinator moves.
+    names.dedup();
+    Ok(names)
+}
+
+/// Returns the topics in which another group has committed offsets or assigned partitions, sorted. Unlike
+/// [`Group::topics`], this needs no client for each group.
+///
+/// # Errors
+/// When the request times out, or the client is not authorized to describe that group.
+pub fn topics_read_by(cluster: &Group, name: &str) -> Result<Vec<String>, GroupError> {
+    let name = name.to_owned();
+    let request = move |admin: &AdminClient, remaining| admin.topics_read_by(&name, remaining);
+    cluster
+        .query(CLUSTER, "the group's topics", request)
+        .map(Vec::from_iter)
 }

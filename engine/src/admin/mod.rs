@@ -1,4 +1,4 @@
-//! The admin client for a consumer group. [`crate::group`] re-exports its public items.
+//! The admin client for a consumer group. [`crate::group`] re-exports its public items. Most free functions are for the command.
 
 mod cluster;
 mod epochs;
@@ -25,6 +25,8 @@ use crate::kafka::{
 };
 use rdkafka::ClientConfig;
 
+pub use cluster::{all_groups, topics_read_by};
+pub use preflight::{group_rights, topic_rights, topics_matching};
 pub use rewrite::{NotRewritten, Rewrite};
 pub use scan::fetch_topic_id;
 pub use sender::Sender;

@@ -13,39 +13,6 @@ use crate::kafka::{
 };
 
 impl Group {
-    /// Returns this client's authorized operations (ACLs) on the group. A broker may not report them for a group that
-    /// does not exist yet.
-    ///
-    /// # Errors
-    /// When the request times out, or the client is not authorized to describe the group.
-    #[doc(alias("ACL", "authorized_operations"))]
-    pub fn rights(&self) -> Result<Rights, GroupError> {
-        self.query(GROUP, "the group's ACLs", AdminClient::group_acls)
-    }
-
-    /// Returns this client's authorized operations (ACLs) on a topic, or `None` if the topic does not exist. A client
-    /// without any ACL for the name can't learn whether it exists.
-    ///
-    /// # Errors
-    /// When the request times out.
-    #[doc(alias("ACL", "authorized_operations"))]
-    pub fn topic_rights(&self, topic: &str) -> Result<Option<Rights>, GroupError> {
-        let topic = topic.to_owned();
-        self.query(CLUSTER, "the topic's ACLs", move |admin, remaining| {
-            admin.topic_rights(&topic, remaining)
-        })
-    }
-
-    /// Returns a topic's `max.message.bytes`, or `None` if the topic is missing or the client lacks the
-    /// DESCRIBE_CONFIGS ACL for it.
-    ///
-    /// # Errors
-    /// When the request times out.
-    pub fn max_message_bytes(&self, topic: &str) -> Result<Option<u64>, GroupError> {
-        let value = self.topic_settings(topic)?.remove("max.message.bytes");
-        Ok(value.and_then(|bytes| bytes.parse().ok()))
-    }
-
     /// Returns a topic's configs by name, such as `cleanup.policy`; none if the topic is missing or the client lacks the
     /// DESCRIBE_CONFIGS ACL for it.
     ///
@@ -71,20 +38,6 @@ impl Group {
         self.query(CLUSTER, "a new topic", move |admin, remaining| {
             admin.create_topic(&name, partitions, &settings, remaining)
         })
-    }
-
-    /// Returns the topics that an engine would read now with this name or [pattern](crate::Builder::topic_pattern),
-    /// sorted. A pattern that [`Builder::build`](crate::Builder::build) rejects matches nothing.
-    ///
-    /// # Errors
-    /// When the request times out.
-    pub fn topics_matching(&self, pattern: &str) -> Result<Vec<String>, GroupError> {
-        let subscription = Subscription::of([pattern]).unwrap_or_default();
-        let partitions = self.query(CLUSTER, "the cluster's topics", AdminClient::partitions)?;
-        let topics = partitions.iter().map(|partition| &*partition.topic);
-        let topics = BTreeSet::from_iter(topics).into_iter();
-        let read = topics.filter(|topic| subscription.reads(topic));
-        Ok(read.map(str::to_owned).collect())
     }
 }
 
@@ -123,4 +76,39 @@ impl Group {
         }
         Ok(results)
     }
+}
+
+/// Returns this client's authorized operations (ACLs) on the group. A broker may not report them for a group that
+/// does not exist yet.
+///
+/// # Errors
+/// When the request times out, or the client is not authorized to describe the group.
+pub fn group_rights(group: &Group) -> Result<Rights, GroupError> {
+    group.query(GROUP, "the group's ACLs", AdminClient::group_acls)
+}
+
+/// Returns this client's authorized operations (ACLs) on a topic, or `None` if the topic does not exist. A client
+/// without any ACL for the name can't learn whether it exists.
+///
+/// # Errors
+/// When the request times out.
+pub fn topic_rights(group: &Group, topic: &str) -> Result<Option<Rights>, GroupError> {
+    let topic = topic.to_owned();
+    group.query(CLUSTER, "the topic's ACLs", move |admin, remaining| {
+        admin.topic_rights(&topic, remaining)
+    })
+}
+
+/// Returns the topics that an engine would read now with this name or [pattern](crate::Builder::topic_pattern),
+/// sorted. A pattern that [`Builder::build`](crate::Builder::build) rejects matches nothing.
+///
+/// # Errors
+/// When the request times out.
+pub fn topics_matching(group: &Group, pattern: &str) -> Result<Vec<String>, GroupError> {
+    let subscription = Subscription::of([pattern]).unwrap_or_default();
+    let partitions = group.query(CLUSTER, "the cluster's topics", AdminClient::partitions)?;
+    let topics = partitions.iter().map(|partition| &*partition.topic);
+    let topics = BTreeSet::from_iter(topics).into_iter();
+    let read = topics.filter(|topic| subscription.reads(topic));
+    Ok(read.map(str::to_owned).collect())
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use keyway::__private::{all_groups, topics_read_by};
 use keyway::group::{Group, GroupError};
 
 use crate::cluster::groups::query_each;
@@ -38,7 +39,7 @@ pub(super) fn find_others(
         return Readers::default();
     }
     let (started, incomplete) = (Instant::now(), OnceLock::new());
-    let groups = cluster.all_groups().unwrap_or_else(|error| {
+    let groups = all_groups(cluster).unwrap_or_else(|error| {
         incomplete.get_or_init(|| error.to_string());
         Vec::new()
     });
@@ -49,8 +50,7 @@ pub(super) fn find_others(
         if incomplete.get().is_some() {
             return None;
         }
-        let topics = cluster
-            .topics_read_by(name)
+        let topics = topics_read_by(cluster, name)
             .inspect_err(|error| _ = incomplete.set(format!("group {name}: {error}")))
             .ok()?;
         let mut senders = topics
@@ -75,7 +75,7 @@ pub(super) fn find_others(
 }
 
 fn check_all_visible(cluster: &Group) -> Result<(), String> {
-    match cluster.topics_read_by(ANY_GROUP) {
+    match topics_read_by(cluster, ANY_GROUP) {
         Ok(_) => Ok(()),
         Err(GroupError::Refused { .. }) => {
             Err("this client lacks the Describe ACL for all groups".to_owned())

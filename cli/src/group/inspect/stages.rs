@@ -1,6 +1,7 @@
 //! Finds the groups of an application's stages by their names, `application.stage`, since a stopped group has no other
 //! metadata.
 
+use keyway::__private::all_groups;
 use keyway::group::Group;
 use serde::Serialize;
 
@@ -14,7 +15,7 @@ pub(super) struct Stage {
 
 /// Returns the stages of the application that has this group's name, in order.
 pub(super) fn of(application: &Group) -> Vec<Stage> {
-    let mut groups = application.all_groups().unwrap_or_else(|error| {
+    let mut groups = all_groups(application).unwrap_or_else(|error| {
         tracing::debug!("can't list the groups, so no stages are shown: {error}");
         Vec::new()
     });

@@ -17,6 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::builder::NonEmptyStringValueParser;
+use keyway::__private::all_groups;
 use keyway::group::Group;
 
 use self::snapshots::Snapshots;
@@ -150,7 +151,7 @@ impl MonitoredGroups {
     fn update(&mut self, cluster: Option<&Group>) -> Result<(), String> {
         let (mut names, max) = match cluster {
             Some(cluster) => (
-                cluster.all_groups().map_err(|error| error.to_string())?,
+                all_groups(cluster).map_err(|error| error.to_string())?,
                 self.filter.max_groups,
             ),
             None => (self.filter.groups.clone(), usize::MAX),
