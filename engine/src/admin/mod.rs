@@ -54,6 +54,7 @@ pub struct Group {
 
 /// How to treat committed offsets that an open transaction may replace (Kafka's "require stable").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 #[doc(alias = "require stable")]
 pub enum OpenTransactions {
     /// Waits for the transactions to end, within the timeout. For programs that resume from the committed offsets.

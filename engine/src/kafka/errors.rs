@@ -17,6 +17,7 @@ use super::native::Failure;
 /// librdkafka's `rd_kafka_resp_err_t` lists both. Kafka's are explained at
 /// <https://kafka.apache.org/protocol#protocol_error_codes>.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct ErrorCode {
     /// The numeric code.
     pub number: i32,

@@ -14,6 +14,7 @@ use crate::status::snapshot::{SharedStatus, Status};
 
 /// An HTTP response; see [`Engine::answer`](crate::Engine::answer).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 #[doc(alias = "Response")]
 pub struct Answer {
     /// The status code.
