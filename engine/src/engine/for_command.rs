@@ -116,7 +116,7 @@ pub fn check_rate(rate: Rate) -> Result<(), BuildError> {
 
 /// Checks the client properties as [`Keyway::start`] does, without reaching a broker.
 pub fn check_clients(keyway: &Keyway) -> Result<(), StartError> {
-    crate::engine::check_clients(&keyway.settings)
+    crate::engine::start::check_clients(&keyway.settings)
 }
 
 /// Returns the warning that [`Keyway::start`] logs about fetch properties.
