@@ -20,6 +20,7 @@ mod external;
 pub(crate) mod settings;
 
 mod conflicts;
+mod route_plans;
 mod validate;
 
 use std::fmt;
