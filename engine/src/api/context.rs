@@ -3,14 +3,17 @@
 //! The member thread, the workers and every record in a handler reference one [`Shared`]. Only the member thread writes
 //! it; the others read atomics, so a check costs a handler a few nanoseconds.
 
-use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+mod fence;
+mod record_id;
 
-use keyway_core::{Epoch, PartitionSlot, TaskRef, Timestamp};
-use keyway_core::{Leases, MAX_SLOTS};
+use std::sync::Arc;
+
+use keyway_core::{Epoch, Leases, PartitionSlot, TaskRef, Timestamp};
 use tokio::sync::Notify;
 
+pub use self::fence::Fence;
+use self::fence::Fences;
+pub use self::record_id::RecordId;
 use crate::api::hooks::SeekEpochs;
 use crate::api::lineage::LineageWriter;
 use crate::api::output::OutputTopics;
@@ -20,102 +23,6 @@ use crate::api::topic_ids::TopicIdHistory;
 use crate::api::trace::Tracer;
 use crate::base::clock::Clock;
 use crate::base::log_limit::LogLimiter;
-
-/// The position of a record, the same for every attempt on every member. For idempotent writes, see
-/// [`Record::origin`](crate::Record::origin).
-///
-/// Displayed as `topic/partition/offset`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RecordId {
-    /// The record's topic.
-    pub topic: String,
-    /// The record's partition.
-    pub partition: i32,
-    /// The record's offset.
-    pub offset: i64,
-}
-
-impl fmt::Display for RecordId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.topic, self.partition, self.offset)
-    }
-}
-
-/// A fencing token: a number that grows with each assignment of a partition, across the members of the group.
-///
-/// A store that remembers the highest fence it has seen for a partition, and rejects writes with a lower one, is safe
-/// from a zombie handler that keeps running after its partition has moved to another member.
-///
-/// The number can restart when a stopped group changes its `group.protocol`, or when the group is deleted, expires or moves
-/// to another cluster. Clear the stored fences then, or every write is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[doc(alias = "fencing_token")]
-pub struct Fence(u64);
-
-impl Fence {
-    /// Wraps a fencing token; `None` for 0, which stands for "no fence".
-    pub(crate) const fn new(number: u64) -> Option<Self> {
-        if number == 0 {
-            None
-        } else {
-            Some(Self(number))
-        }
-    }
-
-    /// Returns the fencing token as a number.
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-}
-
-impl fmt::Display for Fence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-const SLOTS_PER_CHUNK: usize = 1024;
-
-/// The fencing token of each assigned partition, indexed by [`PartitionSlot`] like the leases: reads are lock-free, and
-/// an entry is never reallocated.
-#[derive(Debug)]
-struct Fences {
-    chunks: Box<[OnceLock<Box<[AtomicU64]>>]>,
-}
-
-impl Fences {
-    fn new() -> Self {
-        Self {
-            chunks: (0..MAX_SLOTS / SLOTS_PER_CHUNK)
-                .map(|_| OnceLock::new())
-                .collect(),
-        }
-    }
-
-    fn set(&self, slot: PartitionSlot, fence: Option<Fence>) {
-        let Some(chunk) = self.chunks.get(slot.index() / SLOTS_PER_CHUNK) else {
-            return;
-        };
-        let number = fence.map_or(0, Fence::get);
-        if number == 0 && chunk.get().is_none() {
-            return;
-        }
-        let words = chunk.get_or_init(|| (0..SLOTS_PER_CHUNK).map(|_| AtomicU64::new(0)).collect());
-        // Release ordering: pairs with the load in `Shared::admit`.
-        words[slot.index() % SLOTS_PER_CHUNK].store(number, Ordering::Release);
-    }
-
-    fn load(&self, slot: PartitionSlot) -> u64 {
-        let words = self
-            .chunks
-            .get(slot.index() / SLOTS_PER_CHUNK)
-            .and_then(OnceLock::get);
-        // Acquire ordering: `Shared::admit` explains why the lease check depends on it.
-        words.map_or(0, |words| {
-            words[slot.index() % SLOTS_PER_CHUNK].load(Ordering::Acquire)
-        })
-    }
-}
 
 /// The state that a member's threads share.
 #[derive(Debug)]
@@ -421,15 +328,5 @@ mod tests {
         shared.leases().grant(SLOT, Epoch(2));
         assert_eq!(shared.admit(SLOT, Epoch(1)), None);
         assert_eq!(shared.admit(SLOT, Epoch(2)), Some(0));
-    }
-
-    #[test]
-    fn record_id_displays_as_a_path() {
-        let id = RecordId {
-            topic: "orders".into(),
-            partition: 3,
-            offset: 42,
-        };
-        assert_eq!(id.to_string(), "orders/3/42");
     }
 }
