@@ -243,7 +243,10 @@ impl Cluster<'_> {
             if !self.existing_topics.contains(topic) {
                 return Ok(());
             }
-            let limit = self.group.topic_setting(topic, "max.message.bytes")?;
+            let limit = self
+                .group
+                .topic_settings(topic)?
+                .remove("max.message.bytes");
             let Some(bytes) = limit.and_then(|bytes| bytes.parse::<u64>().ok()) else {
                 let detail = format!(
                     "max.message.bytes of {topic} can't be read without the DescribeConfigs ACL"

@@ -368,9 +368,10 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
 /// Converts an error message, such as a codec's, into a retryable failure.
 impl From<Reason> for Failure {
     fn from(reason: Reason) -> Self {
-        let action = match reason.is_unavailable() {
-            true => Action::Unavailable,
-            false => Action::Retry(None),
+        let action = if reason.is_unavailable() {
+            Action::Unavailable
+        } else {
+            Action::Retry(None)
         };
         Self { reason, action }
     }

@@ -12,7 +12,6 @@ use crate::api::failure::Failure;
 use crate::api::outcome::Reason;
 pub use crate::base::setting_names::show_settings_as_options;
 use crate::cluster::kafka::restore::dry_run;
-pub use crate::cluster::retention::Retention;
 use crate::cluster::start_error::StartError;
 pub use crate::config::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use crate::config::filter::RecordFilter;

@@ -20,9 +20,12 @@ enum Fate {
 
 /// Returns `outcome` for each batch that has the third record.
 fn fate_of(outcome: BatchOutcome) -> Fate {
-    let handler = move |batch: Vec<Record>| match batch.iter().any(|it| it.offset() == 2) {
-        true => outcome.clone(),
-        false => Outcome::Done.into(),
+    let handler = move |batch: Vec<Record>| {
+        if batch.iter().any(|it| it.offset() == 2) {
+            outcome.clone()
+        } else {
+            Outcome::Done.into()
+        }
     };
     let builder = base_builder()
         .batch_handler(handler)

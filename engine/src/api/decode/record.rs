@@ -91,9 +91,10 @@ pub(super) fn decode_part<C: Decode>(
         Ok(Err(reason)) => reason,
         Err(panic) => format!("its codec panicked: {panic}").into(),
     };
-    let cause = FailureSource(match cause.is_unavailable() {
-        true => Failure::unavailable(cause),
-        false => Failure::give_up(cause),
+    let cause = FailureSource(if cause.is_unavailable() {
+        Failure::unavailable(cause)
+    } else {
+        Failure::give_up(cause)
     });
     Err(Undecodable { part, cause })
 }
