@@ -117,7 +117,7 @@ impl<S> IntoStep<S> for Step<S> {
 
 impl<S, E: Display> IntoStep<S> for Result<Step<S>, E> {
     fn into_step(self) -> Result<Step<S>, Reason> {
-        self.map_err(reason_of)
+        self.map_err(Reason::of)
     }
 }
 
@@ -168,11 +168,6 @@ impl IntoEmissions for Vec<Emission> {
 
 impl<T: IntoEmissions, E: Display> IntoEmissions for Result<T, E> {
     fn into_emissions(self) -> Result<Vec<Emission>, Reason> {
-        self.map_err(reason_of)?.into_emissions()
+        self.map_err(Reason::of)?.into_emissions()
     }
-}
-
-/// Uses the alternate format, in which `anyhow` includes the chain of causes.
-fn reason_of(error: impl Display) -> Reason {
-    format!("{error:#}").into()
 }

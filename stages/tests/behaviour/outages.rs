@@ -71,3 +71,22 @@ fn outage_of_source_state_or_sink_codec_only_delays() {
         assert!(test.engine(STAGE).dead_letters().is_empty());
     }
 }
+
+#[test]
+fn outage_within_the_logic_only_delays() {
+    let remote = Remote::default();
+    let codec = remote.clone();
+    let fold = move |text: String, word: Word| {
+        let text = text + &codec.decode(word.value.as_bytes())?;
+        Ok::<_, Reason>(Step::to(text))
+    };
+    let stage = Stage::named(STAGE).fold(WORDS, STATE, fold);
+    let mut test = application_of(stage.configure(dead_letter_after(1))).test();
+
+    remote.0.store(true, Relaxed);
+    test.send_words("k", "a b").advance(60 * SECOND);
+    remote.0.store(false, Relaxed);
+    test.advance(2 * SECOND);
+    assert!(test.engine(STAGE).dead_letters().is_empty());
+    assert_eq!(test.state_of("k"), "ab");
+}
