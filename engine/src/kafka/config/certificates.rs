@@ -85,11 +85,11 @@ pub(super) fn transcoded_file(path: &Path) -> Result<Option<String>, String> {
 /// # Errors
 /// If a `BEGIN` mark starts no complete block. The text follows the name of the file's setting.
 pub fn pem_text(bytes: &[u8]) -> Result<String, String> {
-    let text = UTF_8
-        .decode(bytes)
-        .0
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
+    let (text, ..) = UTF_8.decode(bytes);
+    let text = String::from_iter(
+        text.lines()
+            .map(|line| line.trim_end().replace('\r', "\n") + "\n"),
+    );
     // Counted in the bytes, so that a block that was appended in another encoding counts too.
     let marks = String::from_utf8_lossy(bytes)
         .replace('\0', "")
@@ -135,6 +135,8 @@ mod tests {
         for saved in [
             bundle.replace('\n', "\r\n").into_bytes(),
             bundle.replace('\n', "\r").into_bytes(),
+            bundle.replace('\n', "\r\r\n").into_bytes(),
+            bundle.replace('\n', " \t\n").into_bytes(),
             format!("\u{feff}{bundle}").into_bytes(),
             utf16(&format!("\u{feff}{bundle}")),
         ] {

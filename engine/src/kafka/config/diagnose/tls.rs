@@ -70,8 +70,13 @@ pub(super) fn translate_tls(config: &mut ClientConfig) -> Vec<String> {
 /// A property has one line, so Java's client takes PEM with spaces or `\n` for line breaks. OpenSSL does not.
 fn restore_line_breaks(config: &mut ClientConfig) {
     static BLOCK: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"(-----BEGIN [^-]+-----)([^-]+)(-----END [^-]+-----)\s*")
-            .expect("a valid pattern")
+        Regex::new(
+            r"(?x)
+            (?<before>[^\s\#]?) \x20* (?<begin>-----BEGIN\ [^-]+-----) \s*
+            (?: (?<type>Proc-Type:\ \S+) \s+ (?<cipher>DEK-Info:\ \S+) )?
+            (?<base64>[^-]+) (?<end>-----END\ [^-]+-----) \s*",
+        )
+        .expect("a valid pattern")
     });
     let names = config.config_map().into_keys();
     let restored = names
@@ -79,8 +84,15 @@ fn restore_line_breaks(config: &mut ClientConfig) {
         .filter_map(|name| {
             let value = config.get(name)?.replace("\\r", "\r").replace("\\n", "\n");
             let value = BLOCK.replace_all(value.trim_start(), |block: &Captures<'_>| {
-                let base64 = Vec::from_iter(block[2].split_whitespace()).join("\n");
-                format!("{}\n{base64}\n{}\n", &block[1], &block[3])
+                let mut lines =
+                    Vec::from_iter(Some(&block["before"]).filter(|text| !text.is_empty()));
+                lines.push(&block["begin"]);
+                if block.name("type").is_some() {
+                    lines.extend([&block["type"], &block["cipher"], ""]);
+                }
+                lines.extend(block["base64"].split_whitespace());
+                lines.extend([&block["end"], ""]);
+                lines.join("\n")
             });
             Some((name.to_owned(), value.into_owned()))
         });
@@ -139,6 +151,20 @@ mod tests {
                 [format!("ssl.ca.pem={pem}")]
             );
         }
+    }
+
+    #[test]
+    fn inline_pem_keeps_its_preamble_and_headers() {
+        let headers = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
+        let key = format!("Bag Attributes\n-----BEGIN A-----\n{headers}QUJD\n-----END A-----\n");
+        for separator in ["\n", "\\n", " "] {
+            assert_eq!(
+                translated(&[("ssl.key.pem", &key.replace('\n', separator))]),
+                [format!("ssl.key.pem={key}")]
+            );
+        }
+        let commented = translated(&[("ssl.ca.pem", "# -----BEGIN A----- QUJD -----END A-----")]);
+        assert!(commented[0].contains("#-----BEGIN"), "{commented:?}");
     }
 
     #[test]
