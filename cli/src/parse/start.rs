@@ -40,9 +40,12 @@ impl Start {
             "now" => return Ok(Self::At(now)),
             _ => {}
         }
-        let time = if text.get(4..5) == Some("-") {
+        let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+        let is_basic_format = digits == 8 && matches!(text.as_bytes().get(8), None | Some(b'T'));
+        let time = if is_basic_format || text.get(4..5) == Some("-") {
             calendar_time(text)?
-        } else if text.starts_with('+') {
+        } else if text.starts_with('+') || text.contains(':') {
+            // jiff would read a time of day, such as 08:00:00, as a duration.
             return Err(EXPECTED.to_owned());
         } else if let Ok(number @ 0..) = text.parse() {
             unix_time(number, text.len())?
@@ -150,6 +153,8 @@ mod tests {
                     "2026-12-01T00:00:00.000",
                     "2026-12-01 00:00",
                     " 2026-12-01 ",
+                    "20261201",
+                    "20261201T000000Z",
                     "1796083200",
                     "1796083200000",
                 ][..],
@@ -198,7 +203,8 @@ mod tests {
             ("2026-02-30T00:00:00Z", "day"),
             ("1969-12-31", "before 1970"),
             ("0", "digits:"),
-            ("20261201", "8 digits"),
+            ("17960832", "day"),
+            ("08:00:00", EXPECTED),
             ("17960832000", "11 digits"),
             ("", EXPECTED),
             ("Tue, 01 Dec 2026 17:30:00 IST", EXPECTED),
