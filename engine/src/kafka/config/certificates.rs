@@ -1,7 +1,8 @@
 //! Reads files of certificates and keys. The Kafka clients, `keyway-registry` and `keyway-otel` share this module.
 //! Not under semver.
 //!
-//! PEM parsers silently skip a block whose `BEGIN` mark does not start a line. That would hide a CA, so such a file is rejected.
+//! PEM parsers silently skip a block whose `BEGIN` mark does not start a line. That would hide a CA, so such a file is rejected,
+//! unless the mark is commented out with `#`.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -93,7 +94,9 @@ pub fn pem_text(bytes: &[u8]) -> Result<String, String> {
     // Counted in the bytes, so that a block that was appended in another encoding counts too.
     let marks = String::from_utf8_lossy(bytes)
         .replace('\0', "")
-        .matches(BEGIN)
+        .split(['\r', '\n'])
+        .filter(|line| !line.starts_with('#'))
+        .flat_map(|line| line.matches(BEGIN))
         .count();
     let blocks = format!("\n{text}")
         .split(&format!("\n{BEGIN}"))
@@ -103,7 +106,7 @@ pub fn pem_text(bytes: &[u8]) -> Result<String, String> {
     if blocks < marks {
         return Err(format!(
             "has more BEGIN marks ({marks}) than valid PEM blocks ({blocks}): start a line with each BEGIN and END mark, \
-             remove blocks that are incomplete or commented out, and save the file as UTF-8 without byte order marks"
+             remove blocks that are incomplete, and save the file as UTF-8 without byte order marks"
         ));
     }
     Ok(text)
@@ -149,6 +152,7 @@ mod tests {
         let key = PEM.replace("CERTIFICATE", "RSA PRIVATE KEY");
         for other in [
             &b"Keystore enth\xe4lt 1 Eintrag\n"[..],
+            b"# -----BEGIN CERTIFICATE-----\n# QUJD\n# -----END CERTIFICATE-----\n",
             PEM.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY")
                 .as_bytes(),
             PEM.replace("CERTIFICATE", "TRUSTED CERTIFICATE").as_bytes(),
@@ -168,7 +172,6 @@ mod tests {
         for hidden in [
             format!("\u{feff}{PEM}").as_bytes(),
             format!(" {PEM}").as_bytes(),
-            format!("#{PEM}").as_bytes(),
             PEM.replace('\n', " ").as_bytes(),
             PEM.replace('\n', "\\n").as_bytes(),
             PEM.replace("QUJD", "QU?D").as_bytes(),
