@@ -1,52 +1,53 @@
 //! Formats an error, and notices those of ours that it displays.
 //!
 //! A [`Reason`](super::outcome::Reason) is no standard error, so it is in no source chain: `anyhow!(reason)` and an
-//! application's enum can only display it. Its outage must still be seen, or healthy records are given up. So it writes a
-//! [`Mark`], an empty string that is known by its address. No text can imitate one, and other writers ignore it.
+//! application's enum can only display it, perhaps by way of a `String`. Its outage must still be seen, or healthy records
+//! are given up. So it sets a flag of the thread that formats it.
 
-use std::fmt::{self, Display, Write};
-use std::ptr;
+use std::cell::Cell;
+use std::fmt::{Display, Write};
 
-/// Each mark is an empty slice from the middle of this text.
-static MARKS: &str = "<marks>";
-
-#[derive(Clone, Copy)]
-pub(super) enum Mark {
-    /// Written by an unavailable reason.
-    Unavailable = 1,
-    /// Written after the text of an error that has an action of its own.
-    Action = 2,
+/// What was formatted, besides text.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Marks {
+    /// An unavailable reason.
+    pub(super) is_unavailable: bool,
+    /// A decode error or a boxed failure. Only a hint depends on this.
+    pub(super) has_action: bool,
 }
 
-impl Mark {
-    pub(super) fn as_str(self) -> &'static str {
-        &MARKS[self as usize..self as usize]
+thread_local! {
+    static MARKS: Cell<Marks> = Cell::default();
+}
+
+impl Marks {
+    /// Reports these to the [`Displayed::of`] that runs on this thread, if any.
+    pub(super) fn report(self) {
+        MARKS.set(MARKS.get().or(self));
+    }
+
+    pub(super) fn or(self, other: Self) -> Self {
+        Self {
+            is_unavailable: self.is_unavailable || other.is_unavailable,
+            has_action: self.has_action || other.has_action,
+        }
     }
 }
 
-/// The text of an error, and what its marks say.
+/// The text of an error, and its marks.
 #[derive(Default)]
 pub(super) struct Displayed {
     pub(super) text: String,
-    pub(super) is_unavailable: bool,
-    /// True if the text ends with that of a decode error or a boxed failure.
-    pub(super) ends_with_action: bool,
+    pub(super) marks: Marks,
 }
 
 impl Displayed {
     pub(super) fn of(error: impl Display) -> Self {
-        let mut displayed = Self::default();
+        let outer = MARKS.take();
+        let mut text = String::new();
         // If the error's `Display` fails, the text so far is all there is.
-        let _ = write!(displayed, "{error}");
-        displayed
-    }
-}
-
-impl Write for Displayed {
-    fn write_str(&mut self, piece: &str) -> fmt::Result {
-        self.is_unavailable |= ptr::eq(piece, Mark::Unavailable.as_str());
-        self.ends_with_action &= piece.is_empty();
-        self.ends_with_action |= ptr::eq(piece, Mark::Action.as_str());
-        self.text.write_str(piece)
+        let _ = write!(text, "{error}");
+        let marks = MARKS.replace(outer);
+        Self { text, marks }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use keyway_core::Symptom;
 
 use self::FailureAction as Action;
-use crate::api::displayed::{Displayed, Mark};
+use crate::api::displayed::{Displayed, Marks};
 use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 
 /// The delay after a conflict of a database transaction. The other transaction has committed, so a retry can succeed at once,
@@ -275,8 +275,14 @@ impl Failure {
     pub(crate) fn returned(error: impl Into<Failure> + Display) -> Self {
         let displayed = Displayed::of(format_args!("{error:#}"));
         let failure = error.into();
+        // A wrapper of `anyhow` may display causes that are not its sources.
+        if displayed.marks.is_unavailable && !failure.has_own_action() {
+            return Reason::unavailable(displayed.text).into();
+        }
         // `anyhow` displays all sources, even those that repeat a text.
-        if displayed.text.starts_with(failure.reason.as_str()) {
+        let text = failure.reason.as_str();
+        let rest = displayed.text.strip_prefix(text);
+        if rest.is_some_and(|rest| rest.split(": ").all(|cause| text.contains(cause))) {
             return failure;
         }
         failure.with_text(displayed)
@@ -284,7 +290,7 @@ impl Failure {
 
     /// Returns this failure with the text of an error that has wrapped it.
     fn with_text(self, mut wrapper: Displayed) -> Self {
-        if wrapper.ends_with_action && !self.has_own_action() {
+        if wrapper.marks.has_action && !self.has_own_action() {
             wrapper.text.push_str(NO_SOURCE_HINT);
         }
         Self {
@@ -336,11 +342,12 @@ pub(super) struct FailureSource(pub(super) Failure);
 
 impl Display for FailureSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.reason.fmt(f)?;
-        if self.0.has_own_action() {
-            f.write_str(Mark::Action.as_str())?;
+        Marks {
+            is_unavailable: false,
+            has_action: self.0.has_own_action(),
         }
-        Ok(())
+        .report();
+        self.0.reason.fmt(f)
     }
 }
 
@@ -351,14 +358,14 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
         let wrapped = source_chain(&*error).find_map(|cause| cause.downcast_ref());
         // An outer error that reports an outage, such as that of a fallback codec, outranks a decode error.
         let is_outranked = |inner: &Failure| {
-            displayed.is_unavailable
+            displayed.marks.is_unavailable
                 && inner.action == Action::GiveUp
                 && !inner.reason.is_unavailable()
         };
         let failure = match wrapped {
             Some(FailureSource(inner)) if !is_outranked(inner) => inner.clone(),
             // The text follows.
-            _ if displayed.is_unavailable => Reason::unavailable("").into(),
+            _ if displayed.marks.is_unavailable => Reason::unavailable("").into(),
             _ => Reason::from("").into(),
         };
         failure.with_text(displayed)
@@ -432,8 +439,7 @@ fn display_with_sources(error: &(dyn Error + 'static)) -> Displayed {
             all.text.push_str(": ");
             all.text.push_str(&cause.text);
         }
-        all.is_unavailable |= cause.is_unavailable;
-        all.ends_with_action = cause.ends_with_action;
+        all.marks = all.marks.or(cause.marks);
     }
     all
 }

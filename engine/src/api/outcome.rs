@@ -8,7 +8,7 @@ use keyway_core::{ErrorKind, Symptom};
 use keyway_rider::Update;
 
 use crate::api::decode::Undecodable;
-use crate::api::displayed::{Displayed, Mark};
+use crate::api::displayed::{Displayed, Marks};
 use crate::api::failure::Failure;
 use crate::api::output::Output;
 use crate::base::panics::panic_text;
@@ -35,7 +35,7 @@ impl Reason {
     pub fn of(error: impl fmt::Display) -> Self {
         let error = Displayed::of(format_args!("{error:#}"));
         Self {
-            is_unavailable: error.is_unavailable,
+            is_unavailable: error.marks.is_unavailable,
             ..error.text.into()
         }
     }
@@ -116,9 +116,11 @@ impl From<Reason> for String {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_unavailable {
-            f.write_str(Mark::Unavailable.as_str())?;
+        Marks {
+            is_unavailable: self.is_unavailable,
+            has_action: false,
         }
+        .report();
         f.write_str(&self.text)
     }
 }

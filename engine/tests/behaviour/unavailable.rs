@@ -21,9 +21,25 @@ impl fmt::Display for Wrapped {
 
 impl std::error::Error for Wrapped {}
 
+/// Displays its error by way of a `String`, and has no source.
+#[derive(Debug)]
+struct Opaque(anyhow::Error);
+
+impl fmt::Display for Opaque {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let causes = self
+            .0
+            .chain()
+            .take(if f.alternate() { usize::MAX } else { 1 });
+        f.write_str(&Vec::from_iter(causes.map(ToString::to_string)).join(": "))
+    }
+}
+
+impl std::error::Error for Opaque {}
+
 type Service = Arc<dyn Fn() -> Result<(), Reason> + Send + Sync>;
 
-const HANDLERS: [fn(Builder, Service) -> Builder; 13] = [
+const HANDLERS: [fn(Builder, Service) -> Builder; 15] = [
     |builder, call| builder.handler(decode::value(move |_: &[u8]| call(), |_: &Record, ()| ())),
     |builder, call| {
         builder.handler(move |record: &Record| {
@@ -56,6 +72,14 @@ const HANDLERS: [fn(Builder, Service) -> Builder; 13] = [
             let first_codec = record.value_as(|_: &[u8]| Err::<(), _>("no JSON"));
             call().or_else(|fallback| first_codec.context(fallback))
         })
+    },
+    |builder, call| {
+        let codec = move |_: &[u8]| call().map_err(|it| Opaque(anyhow!(it)));
+        builder.handler(decode::value(codec, |_: &Record, ()| ()))
+    },
+    |builder, call| {
+        builder
+            .handler(move |_: &Record| call().map_err(|it| Opaque(anyhow!(it).context("no order"))))
     },
     |builder, call| builder.batch_handler(move |_: Vec<Record>| call()),
 ];
