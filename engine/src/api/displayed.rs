@@ -10,7 +10,7 @@ use std::fmt::{Display, Write};
 /// What was formatted, besides text.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Marks {
-    /// An unavailable reason.
+    /// An unavailable reason, or a boxed failure that blames the dependency.
     pub(super) is_unavailable: bool,
     /// A decode error or a boxed failure. Only a hint depends on this.
     pub(super) has_action: bool,

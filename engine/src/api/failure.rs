@@ -343,7 +343,7 @@ pub(super) struct FailureSource(pub(super) Failure);
 impl Display for FailureSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Marks {
-            is_unavailable: false,
+            is_unavailable: matches!(self.0.action, Action::Unavailable | Action::Overloaded(_)),
             has_action: self.0.has_own_action(),
         }
         .report();

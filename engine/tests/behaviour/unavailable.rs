@@ -117,3 +117,21 @@ fn other_errors_still_count() {
         assert_eq!(results, [(Some(1), false); HANDLERS.len()]);
     }
 }
+
+#[test]
+fn boxed_failure_that_is_only_displayed_uses_no_attempt() {
+    let handlers: [fn(Builder, Service) -> Builder; 2] = [
+        |builder, call| {
+            let wrap = |it: Reason| anyhow::Error::msg(Failure::unavailable(it).into_boxed());
+            builder.handler(move |_: &Record| call().map_err(wrap))
+        },
+        |builder, call| {
+            let wrap = |it: Reason| anyhow::Error::msg(Failure::overloaded(it).into_boxed());
+            builder.handler(move |_: &Record| call().map_err(wrap))
+        },
+    ];
+    for handler in handlers {
+        let (_, was_handled) = run_outage(handler, "down".into());
+        assert!(was_handled);
+    }
+}
