@@ -1,19 +1,20 @@
-//! Formats an error, and notices those of ours that it displays.
+//! Formats an error, and notices those of ours that it displays without having them as a source.
 //!
-//! A [`Reason`](super::outcome::Reason) is no standard error, so it is in no source chain: `anyhow!(reason)` and an
-//! application's enum can only display it, perhaps by way of a `String`. Its outage must still be seen, or healthy records
-//! are given up. So it sets a flag of the thread that formats it.
+//! A [`Reason`](super::outcome::Reason) is no standard error, so it is in no source chain, and an application's enum may lack
+//! `#[source]`. An outage must still be seen, or healthy records are given up. So ours report to the thread that formats them.
 
 use std::cell::Cell;
 use std::fmt::{Display, Write};
 
+use super::failure::Failure;
+
 /// What was formatted, besides text.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct Marks {
-    /// An unavailable reason, or a boxed failure that blames the dependency.
+    /// An unavailable reason.
     pub(super) is_unavailable: bool,
-    /// A decode error or a boxed failure. Only a hint depends on this.
-    pub(super) has_action: bool,
+    /// The last decode error or boxed failure.
+    pub(super) failure: Option<Failure>,
 }
 
 thread_local! {
@@ -23,13 +24,14 @@ thread_local! {
 impl Marks {
     /// Reports these to the [`Displayed::of`] that runs on this thread, if any.
     pub(super) fn report(self) {
-        MARKS.set(MARKS.get().or(self));
+        // An error may be formatted while its thread exits.
+        let _ = MARKS.try_with(|marks| marks.set(marks.take().and_then(self)));
     }
 
-    pub(super) fn or(self, other: Self) -> Self {
+    pub(super) fn and_then(self, later: Self) -> Self {
         Self {
-            is_unavailable: self.is_unavailable || other.is_unavailable,
-            has_action: self.has_action || other.has_action,
+            is_unavailable: self.is_unavailable || later.is_unavailable,
+            failure: later.failure.or(self.failure),
         }
     }
 }
@@ -43,11 +45,12 @@ pub(super) struct Displayed {
 
 impl Displayed {
     pub(super) fn of(error: impl Display) -> Self {
-        let outer = MARKS.take();
+        let replace = |marks| MARKS.try_with(|it| it.replace(marks)).unwrap_or_default();
+        let outer = replace(Marks::default());
         let mut text = String::new();
         // If the error's `Display` fails, the text so far is all there is.
         let _ = write!(text, "{error}");
-        let marks = MARKS.replace(outer);
+        let marks = replace(outer);
         Self { text, marks }
     }
 }

@@ -21,9 +21,6 @@ const TRANSIENT_STATUSES: [u16; 7] = [401, 403, 404, 405, 408, 409, 425];
 /// The max delay that an HTTP server can request.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
-/// Follows the text of an error that displays a decode error or a boxed failure, but doesn't have it as a source.
-const NO_SOURCE_HINT: &str = " (retried, since an outer error hides this one: make it that error's `#[source]`, or return a `Failure`)";
-
 /// A handler's error, plus the action to take. `?` converts any error into one. The attempt has then failed, and the
 /// reason is the error's text with its source chain (`can't reach the bank: connection refused`).
 ///
@@ -288,14 +285,17 @@ impl Failure {
         failure.with_text(displayed)
     }
 
-    /// Returns this failure with the text of an error that has wrapped it.
-    fn with_text(self, mut wrapper: Displayed) -> Self {
-        if wrapper.marks.has_action && !self.has_own_action() {
-            wrapper.text.push_str(NO_SOURCE_HINT);
-        }
+    /// Returns this failure with the text of an error that has wrapped it. Without an action of its own, it takes that of the
+    /// failure with which the text ends.
+    fn with_text(self, wrapper: Displayed) -> Self {
+        let is_root = |shown: &Self| wrapper.text.ends_with(shown.reason.as_str());
+        let failure = match wrapper.marks.failure {
+            Some(shown) if !self.has_own_action() && is_root(&shown) => shown,
+            _ => self,
+        };
         Self {
-            reason: self.reason.with_text(wrapper.text),
-            ..self
+            reason: failure.reason.with_text(wrapper.text),
+            ..failure
         }
     }
 
@@ -343,8 +343,8 @@ pub(super) struct FailureSource(pub(super) Failure);
 impl Display for FailureSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Marks {
-            is_unavailable: matches!(self.0.action, Action::Unavailable | Action::Overloaded(_)),
-            has_action: self.0.has_own_action(),
+            is_unavailable: false,
+            failure: Some(self.0.clone()),
         }
         .report();
         self.0.reason.fmt(f)
@@ -439,7 +439,7 @@ fn display_with_sources(error: &(dyn Error + 'static)) -> Displayed {
             all.text.push_str(": ");
             all.text.push_str(&cause.text);
         }
-        all.marks = all.marks.or(cause.marks);
+        all.marks = all.marks.and_then(cause.marks);
     }
     all
 }

@@ -118,7 +118,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Marks {
             is_unavailable: self.is_unavailable,
-            has_action: false,
+            failure: None,
         }
         .report();
         f.write_str(&self.text)

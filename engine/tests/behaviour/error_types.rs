@@ -186,7 +186,7 @@ fn boxed_failure_is_found_in_sources() {
 }
 
 #[test]
-fn wrapper_without_source_gets_a_hint() {
+fn wrapper_without_source_keeps_the_action() {
     let handlers: [Handler; 5] = [
         |it| returning(AppError::Displayed(undecodable(it))).into(),
         |it| returning(anyhow::Error::msg(undecodable(it))).into(),
@@ -194,9 +194,16 @@ fn wrapper_without_source_gets_a_hint() {
         |_| returning(anyhow::Error::msg(declined())).into(),
         |_| propagated(LayerError::Displayed(declined())),
     ];
-    let hints = |error: &String| error.matches("`#[source]`").count();
-    let counts = handlers.map(|it| Vec::from_iter(errors_of(it).iter().map(hints)));
-    assert_eq!(counts, [[1; 3]; 5]);
+    assert_eq!(handlers.map(|it| errors_of(it).len()), [1; 5]);
+}
+
+#[test]
+fn source_outranks_a_displayed_failure() {
+    let errors = errors_of(|_| {
+        let primary = Failure::unavailable("down").into_boxed();
+        returning(anyhow::anyhow!(declined()).context(primary)).into()
+    });
+    assert_eq!(errors.len(), 1, "{errors:?}");
 }
 
 /// It is no standard error, so it can have its own conversion.
