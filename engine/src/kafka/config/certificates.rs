@@ -95,7 +95,7 @@ pub fn pem_text(bytes: &[u8]) -> Result<String, String> {
     let marks = String::from_utf8_lossy(bytes)
         .replace('\0', "")
         .split(['\r', '\n'])
-        .filter(|line| !line.starts_with('#'))
+        .filter(|line| !is_commented_out(line))
         .flat_map(|line| line.matches(BEGIN))
         .count();
     let blocks = format!("\n{text}")
@@ -110,6 +110,12 @@ pub fn pem_text(bytes: &[u8]) -> Result<String, String> {
         ));
     }
     Ok(text)
+}
+
+/// Words before the mark make it no comment: the line may be a whole file that has lost its line breaks.
+fn is_commented_out(line: &str) -> bool {
+    line.split_once(BEGIN)
+        .is_some_and(|(before, _)| before.contains('#') && !before.contains(char::is_alphanumeric))
 }
 
 /// `rest` follows a [`BEGIN`] mark. The parser's error is not passed on, since it may quote a key.
@@ -152,6 +158,7 @@ mod tests {
         let key = PEM.replace("CERTIFICATE", "RSA PRIVATE KEY");
         for other in [
             &b"Keystore enth\xe4lt 1 Eintrag\n"[..],
+            "\u{feff}  # -----BEGIN CERTIFICATE-----\n".as_bytes(),
             b"# -----BEGIN CERTIFICATE-----\n# QUJD\n# -----END CERTIFICATE-----\n",
             PEM.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY")
                 .as_bytes(),
@@ -172,6 +179,9 @@ mod tests {
         for hidden in [
             format!("\u{feff}{PEM}").as_bytes(),
             format!(" {PEM}").as_bytes(),
+            format!("# Issuer: x\n{PEM}")
+                .replace('\n', "\\n")
+                .as_bytes(),
             PEM.replace('\n', " ").as_bytes(),
             PEM.replace('\n', "\\n").as_bytes(),
             PEM.replace("QUJD", "QU?D").as_bytes(),

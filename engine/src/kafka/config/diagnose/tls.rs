@@ -72,7 +72,7 @@ fn restore_line_breaks(config: &mut ClientConfig) {
     static BLOCK: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(
             r"(?x)
-            (?<before>[^\s\#]?) \x20* (?<begin>-----BEGIN\ [^-]+-----) \s*
+            (?<before>[^\n]*?) (?<begin>-----BEGIN\ [^-]+-----) \s*
             (?: (?<type>Proc-Type:\ \S+) \s+ (?<cipher>DEK-Info:\ \S+) )?
             (?<base64>[^-]+) (?<end>-----END\ [^-]+-----) \s*",
         )
@@ -84,8 +84,12 @@ fn restore_line_breaks(config: &mut ClientConfig) {
         .filter_map(|name| {
             let value = config.get(name)?.replace("\\r", "\r").replace("\\n", "\n");
             let value = BLOCK.replace_all(value.trim_start(), |block: &Captures<'_>| {
-                let mut lines =
-                    Vec::from_iter(Some(&block["before"]).filter(|text| !text.is_empty()));
+                // Text before the mark is a preamble if all line breaks are lost. Otherwise it comments the block out.
+                let before = block["before"].trim();
+                if !before.is_empty() && (value.trim().contains('\n') || before.contains('#')) {
+                    return format!("{}\n", block[0].trim_end());
+                }
+                let mut lines = Vec::from_iter((!before.is_empty()).then_some(before));
                 lines.push(&block["begin"]);
                 if block.name("type").is_some() {
                     lines.extend([&block["type"], &block["cipher"], ""]);
@@ -163,8 +167,13 @@ mod tests {
                 [format!("ssl.key.pem={key}")]
             );
         }
-        let commented = translated(&[("ssl.ca.pem", "# -----BEGIN A----- QUJD -----END A-----")]);
-        assert!(commented[0].contains("#-----BEGIN"), "{commented:?}");
+        let block = "-----BEGIN A----- QUJD -----END A-----";
+        for commented in [format!("# retired: {block}"), format!("A\n// {block}")] {
+            assert_eq!(
+                translated(&[("ssl.ca.pem", &commented)]),
+                [format!("ssl.ca.pem={commented}\n")]
+            );
+        }
     }
 
     #[test]
