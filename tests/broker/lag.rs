@@ -153,6 +153,7 @@ fn watch_shows_completed_record() {
         "inspect",
         "-b",
         world.cluster.bootstrap(),
+        "--group",
         &world.group,
         "--watch",
         "0.1",

@@ -108,6 +108,7 @@ impl HttpProcess {
             "inspect",
             "-b",
             world.cluster.bootstrap(),
+            "--group",
             &world.group,
         ]);
         assert_eq!(shown.json["remaining"], left, "{shown:?}");
