@@ -24,7 +24,7 @@ fn main() {
     let _ = Route::handler(|_| true);
     // error: write `Box<dyn Error + Send + Sync>` for `Box<dyn Error>`
     let _ = Route::handler(|_| Ok::<(), Box<dyn std::error::Error>>(()));
-    // error: a handler can't return `Result<(), u16>`
+    // error: Result<(), u16>`
     let _ = Route::handler(|_| Err::<(), u16>(503));
     // error: a stage's logic can't be async
     let _ = Stage::named("s").on(TOPIC, logic);
