@@ -128,7 +128,15 @@ fn public_names(tree: &Path, crates: &[&str]) -> BTreeSet<String> {
         words.next_if(|word| KEYWORDS.contains(word))?;
         Some(words.find(|word| !KEYWORDS.contains(word))?.to_owned())
     };
-    let sources = sources(tree, crates).into_iter().map(|file| read(&file));
+    // The files `for_*.rs` are hidden: they serve Keyway's other crates.
+    let is_hidden = |file: &Path| {
+        file.file_name()
+            .is_some_and(|it| it.as_encoded_bytes().starts_with(b"for_"))
+    };
+    let files = sources(tree, crates)
+        .into_iter()
+        .filter(|file| !is_hidden(file));
+    let sources = files.map(|file| read(&file));
     BTreeSet::from_iter(sources.flat_map(|source| Vec::from_iter(source.lines().filter_map(name))))
 }
 
