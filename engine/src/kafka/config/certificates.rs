@@ -14,7 +14,7 @@ use rustls_pki_types::pem::{self, PemObject, SectionKind};
 #[cfg(feature = "__rustls")]
 pub use crate::base::crypto_provider::crypto_provider;
 
-const BEGIN: &str = "-----BEGIN ";
+pub(super) const BEGIN: &str = "-----BEGIN ";
 
 /// The max size of a file. A bundle of all public CAs has about 0.2 MiB.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -95,7 +95,8 @@ pub fn pem_text(bytes: &[u8]) -> Result<String, String> {
     let marks = String::from_utf8_lossy(bytes)
         .replace('\0', "")
         .split(['\r', '\n'])
-        .filter(|line| !is_commented_out(line))
+        // A line with escaped line breaks is a whole file, whose first line was a comment.
+        .filter(|line| !is_comment(line) || line.contains("\\n"))
         .flat_map(|line| line.matches(BEGIN))
         .count();
     let blocks = format!("\n{text}")
@@ -112,10 +113,10 @@ pub fn pem_text(bytes: &[u8]) -> Result<String, String> {
     Ok(text)
 }
 
-/// Words before the mark make it no comment: the line may be a whole file that has lost its line breaks.
-fn is_commented_out(line: &str) -> bool {
-    line.split_once(BEGIN)
-        .is_some_and(|(before, _)| before.contains('#') && !before.contains(char::is_alphanumeric))
+/// Skips white space, and a byte order mark in any encoding.
+pub(super) fn is_comment(line: &str) -> bool {
+    line.trim_start_matches(|it: char| !it.is_ascii_graphic())
+        .starts_with(['#', ';', '/'])
 }
 
 /// `rest` follows a [`BEGIN`] mark. The parser's error is not passed on, since it may quote a key.
@@ -159,6 +160,7 @@ mod tests {
         for other in [
             &b"Keystore enth\xe4lt 1 Eintrag\n"[..],
             "\u{feff}  # -----BEGIN CERTIFICATE-----\n".as_bytes(),
+            b"# retired: -----BEGIN CERTIFICATE----- QUJD -----END CERTIFICATE-----\n",
             b"# -----BEGIN CERTIFICATE-----\n# QUJD\n# -----END CERTIFICATE-----\n",
             PEM.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY")
                 .as_bytes(),

@@ -17,6 +17,7 @@
 
 mod conflicts;
 mod foreign;
+mod inline_pem;
 pub(in crate::kafka) mod jaas;
 mod names;
 mod numbers;

@@ -1,9 +1,8 @@
 //! Translates the Java client's TLS properties. librdkafka can read Java's stores of type PEM, under other names.
 
-use std::sync::LazyLock;
-
 use rdkafka::ClientConfig;
-use regex::{Captures, Regex};
+
+use super::inline_pem::normalize_pem;
 
 const HOSTNAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 
@@ -67,39 +66,11 @@ pub(super) fn translate_tls(config: &mut ClientConfig) -> Vec<String> {
     notices
 }
 
-/// A property has one line, so Java's client takes PEM with spaces or `\n` for line breaks. OpenSSL does not.
 fn restore_line_breaks(config: &mut ClientConfig) {
-    static BLOCK: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(
-            r"(?x)
-            (?<before>[^\n]*?) (?<begin>-----BEGIN\ [^-]+-----) \s*
-            (?: (?<type>Proc-Type:\ \S+) \s+ (?<cipher>DEK-Info:\ \S+) )?
-            (?<base64>[^-]+) (?<end>-----END\ [^-]+-----) \s*",
-        )
-        .expect("a valid pattern")
-    });
     let names = config.config_map().into_keys();
-    let restored = names
-        .filter(|name| name.ends_with(".pem"))
-        .filter_map(|name| {
-            let value = config.get(name)?.replace("\\r", "\r").replace("\\n", "\n");
-            let value = BLOCK.replace_all(value.trim_start(), |block: &Captures<'_>| {
-                // Text before the mark is a preamble if all line breaks are lost. Otherwise it comments the block out.
-                let before = block["before"].trim();
-                if !before.is_empty() && (value.trim().contains('\n') || before.contains('#')) {
-                    return format!("{}\n", block[0].trim_end());
-                }
-                let mut lines = Vec::from_iter((!before.is_empty()).then_some(before));
-                lines.push(&block["begin"]);
-                if block.name("type").is_some() {
-                    lines.extend([&block["type"], &block["cipher"], ""]);
-                }
-                lines.extend(block["base64"].split_whitespace());
-                lines.extend([&block["end"], ""]);
-                lines.join("\n")
-            });
-            Some((name.to_owned(), value.into_owned()))
-        });
+    let inline = names.filter(|name| name.ends_with(".pem"));
+    let restored =
+        inline.filter_map(|name| Some((name.to_owned(), normalize_pem(config.get(name)?))));
     let restored = Vec::from_iter(restored);
     config.extend(restored);
 }
@@ -153,25 +124,6 @@ mod tests {
                     ("ssl.truststore.certificates", &given)
                 ]),
                 [format!("ssl.ca.pem={pem}")]
-            );
-        }
-    }
-
-    #[test]
-    fn inline_pem_keeps_its_preamble_and_headers() {
-        let headers = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
-        let key = format!("Bag Attributes\n-----BEGIN A-----\n{headers}QUJD\n-----END A-----\n");
-        for separator in ["\n", "\\n", " "] {
-            assert_eq!(
-                translated(&[("ssl.key.pem", &key.replace('\n', separator))]),
-                [format!("ssl.key.pem={key}")]
-            );
-        }
-        let block = "-----BEGIN A----- QUJD -----END A-----";
-        for commented in [format!("# retired: {block}"), format!("A\n// {block}")] {
-            assert_eq!(
-                translated(&[("ssl.ca.pem", &commented)]),
-                [format!("ssl.ca.pem={commented}\n")]
             );
         }
     }
