@@ -285,18 +285,27 @@ impl Failure {
         failure.with_text(displayed)
     }
 
-    /// Returns this failure with the text of an error that has wrapped it. Without an action of its own, it takes that of the
-    /// failure with which the text ends.
+    /// Returns this failure with the text of an error that has wrapped it. A failure with which the text ends is the root cause,
+    /// whatever the error's source is.
     fn with_text(self, wrapper: Displayed) -> Self {
-        let is_root = |shown: &Self| wrapper.text.ends_with(shown.reason.as_str());
+        let is_root = |shown: &Self| {
+            wrapper.text.ends_with(shown.reason.as_str())
+                && shown.has_own_action()
+                && !shown.is_outranked(wrapper.marks.is_unavailable)
+        };
         let failure = match wrapper.marks.failure {
-            Some(shown) if !self.has_own_action() && is_root(&shown) => shown,
+            Some(shown) if is_root(&shown) => shown,
             _ => self,
         };
         Self {
             reason: failure.reason.with_text(wrapper.text),
             ..failure
         }
+    }
+
+    /// An outer error that reports an outage, such as that of a fallback codec, outranks a decode error.
+    fn is_outranked(&self, by_outage: bool) -> bool {
+        by_outage && self.action == Action::GiveUp && !self.reason.is_unavailable()
     }
 
     /// Returns true if this failure means more than any other error.
@@ -356,14 +365,10 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
         let error: Box<dyn Error + Send + Sync> = error.into();
         let displayed = display_with_sources(&*error);
         let wrapped = source_chain(&*error).find_map(|cause| cause.downcast_ref());
-        // An outer error that reports an outage, such as that of a fallback codec, outranks a decode error.
-        let is_outranked = |inner: &Failure| {
-            displayed.marks.is_unavailable
-                && inner.action == Action::GiveUp
-                && !inner.reason.is_unavailable()
-        };
         let failure = match wrapped {
-            Some(FailureSource(inner)) if !is_outranked(inner) => inner.clone(),
+            Some(FailureSource(inner)) if !inner.is_outranked(displayed.marks.is_unavailable) => {
+                inner.clone()
+            }
             // The text follows.
             _ if displayed.marks.is_unavailable => Reason::unavailable("").into(),
             _ => Reason::from("").into(),
@@ -432,12 +437,15 @@ fn source_chain<'e>(
 /// appears only once.
 fn display_with_sources(error: &(dyn Error + 'static)) -> Displayed {
     let mut all = Displayed::default();
-    for cause in source_chain(error).map(Displayed::of) {
+    for mut cause in source_chain(error).map(Displayed::of) {
         if all.text.is_empty() {
             all.text = cause.text;
         } else if !all.text.contains(&cause.text) {
             all.text.push_str(": ");
             all.text.push_str(&cause.text);
+        } else {
+            // The text does not end with this one.
+            cause.marks.failure = None;
         }
         all.marks = all.marks.and_then(cause.marks);
     }

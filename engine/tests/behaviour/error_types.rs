@@ -198,7 +198,7 @@ fn wrapper_without_source_keeps_the_action() {
 }
 
 #[test]
-fn source_outranks_a_displayed_failure() {
+fn root_cause_outranks_an_earlier_failure() {
     let errors = errors_of(|_| {
         let primary = Failure::unavailable("down").into_boxed();
         returning(anyhow::anyhow!(declined()).context(primary)).into()

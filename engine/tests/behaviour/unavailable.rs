@@ -37,6 +37,7 @@ impl fmt::Display for Opaque {
 
 impl std::error::Error for Opaque {}
 
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type Service = Arc<dyn Fn() -> Result<(), Reason> + Send + Sync>;
 
 const HANDLERS: [fn(Builder, Service) -> Builder; 15] = [
@@ -120,7 +121,19 @@ fn other_errors_still_count() {
 
 #[test]
 fn boxed_failure_that_is_only_displayed_uses_no_attempt() {
-    let handlers: [fn(Builder, Service) -> Builder; 2] = [
+    let handlers: [fn(Builder, Service) -> Builder; 3] = [
+        |builder, call| {
+            #[derive(Debug, thiserror::Error)]
+            #[error("primary: {0}; replica: {1}")]
+            struct Both(#[source] BoxError, BoxError);
+            let wrap = |it: Reason| {
+                Both(
+                    Failure::give_up("bad").into_boxed(),
+                    Failure::unavailable(it).into_boxed(),
+                )
+            };
+            builder.handler(move |_: &Record| call().map_err(wrap))
+        },
         |builder, call| {
             let wrap = |it: Reason| anyhow::Error::msg(Failure::unavailable(it).into_boxed());
             builder.handler(move |_: &Record| call().map_err(wrap))
