@@ -67,7 +67,7 @@ pub fn write(mut number: u64, to: &mut Vec<u8>) {
     to.push(number as u8);
 }
 
-/// Returns the number of bytes that [`write`] appends.
+/// Returns the number of bytes that [`write()`] appends.
 #[inline]
 pub const fn len(number: u64) -> usize {
     // Zero takes a byte as well.
