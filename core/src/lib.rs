@@ -71,8 +71,8 @@ mod steps;
 #[cfg(feature = "mutants")]
 pub use base::mutate;
 pub use base::{
-    Acknowledged, Action, Adaptive, Admission, Arrival, BatchConfig, BatchLimit, BufferConfig,
-    Carried, CircuitPolicy, CircuitState, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
+    Action, Adaptive, Admission, Arrival, BatchConfig, BatchLimit, BufferConfig, Carried,
+    CircuitPolicy, CircuitState, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
     CommitReason, Counters, CrashEvent, CrashLoop, DeadLetter, DeferredStatus, Epoch, Exhausted,
     FailureCause, Filter, Gate, IsComplete, KeepAlive, KeyDeferral, LaneId, LaneIndex, LetterBound,
     LimitReason, MergePlace, MergeSettings, Missing, Mutant, OpenGate, OverloadHooks,

@@ -23,6 +23,9 @@ pub struct Sending<P> {
     /// True if an earlier record of the lane must run again, which happens in batches. Then don't send these outputs;
     /// respond with [`Core::outputs_not_sent`].
     pub held_back: bool,
+    /// True if an earlier send of the lane had no response yet when the core emitted this one. A lane rewinds only once all
+    /// its sends have responses, so `false` tells the writer that the core knows of the lane's rejections.
+    pub follows: bool,
 }
 
 impl<P> Sending<P> {
@@ -33,17 +36,9 @@ impl<P> Sending<P> {
             update,
             bytes,
             held_back: false,
+            follows: false,
         }
     }
-}
-
-/// A record whose outputs the broker has all acknowledged. A pipeline may need its payload to run it again.
-#[derive(Debug)]
-pub struct Acknowledged<P> {
-    /// The record, as it was in [`Action::Send`](super::Action::Send).
-    pub sending: Sending<P>,
-    /// True if an output of a later record of the lane was sent before one of this record.
-    pub is_overtaken: bool,
 }
 
 /// A record that is to be written to its route's dead-letter topic.

@@ -22,12 +22,13 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Sends the outputs of a record whose handler has returned, if it has any, and lets its lane continue.
     pub(super) fn add_to_pipeline(
         &mut self,
-        sending: Sending<P>,
+        mut sending: Sending<P>,
         is_skipped: bool,
         now: Timestamp,
     ) {
         let (at, has_outputs) = (sending.at, sending.bytes > 0);
         if has_outputs {
+            sending.follows = self.lanes.get(at.lane).pipelined() > 0;
             self.outputs.add(sending.bytes);
             self.write_handler().begin_pipelined(at, Stage::Sending);
             self.actions.push_back(Action::Send(sending));

@@ -5,8 +5,8 @@ use keyway_rider::Update;
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Acknowledged, Action, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Task, TaskRef,
-    Timestamp, Verdict, WriteKind, mutated,
+    Action, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Task, TaskRef, Timestamp,
+    Verdict, WriteKind, mutated,
 };
 use crate::state::lanes::pipeline::Stage;
 use crate::state::lanes::{Awaits, Waiting};
@@ -37,24 +37,17 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Emits the send action, and blocks the record's lane until the response.
-    pub(super) fn await_outputs(&mut self, sending: Sending<P>) {
+    pub(super) fn await_outputs(&mut self, mut sending: Sending<P>) {
+        sending.follows = self.lanes.get(sending.at.lane).writes > 0;
         self.write_handler().begin_send(&sending.at, sending.bytes);
         self.track_batch_write(&sending.at);
         self.actions.push_back(Action::Send(sending));
     }
 
     /// Event: the broker has acknowledged all outputs of these records, which makes them complete.
-    pub fn outputs_written(
-        &mut self,
-        acks: impl IntoIterator<Item = Acknowledged<P>>,
-        now: Timestamp,
-    ) {
+    pub fn outputs_written(&mut self, acks: impl IntoIterator<Item = Sending<P>>, now: Timestamp) {
         let mut responses = Responses::default();
-        for Acknowledged {
-            sending,
-            is_overtaken,
-        } in acks
-        {
+        for sending in acks {
             let Sending {
                 at,
                 payload,
@@ -68,12 +61,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             };
             self.outputs.remove(bytes);
             self.add_route_of(&at, &mut responses);
-            if is_overtaken && !mutated(Mutant::OvertakingIgnored) {
-                self.lanes
-                    .get_mut(at.lane)
-                    .pipeline_mut()
-                    .rewind_from(at.offset.next());
-            }
             self.respond_in_pipeline(
                 (at, position),
                 Stage::Done {
@@ -179,6 +166,16 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.rerun_success(at, payload, false, now);
         }
         self.after_write(&at, now);
+    }
+
+    /// Event: these records are still being sent, to a partition that has more than its share of the outputs' budget.
+    /// Their lanes stop running ahead, so that a partition without a leader stalls no other.
+    pub fn outputs_backlogged(&mut self, records: &[TaskRef]) {
+        for at in records {
+            if self.position_in_pipeline(at).is_some() {
+                self.lanes.get_mut(at.lane).pipeline_mut().close_window();
+            }
+        }
     }
 
     fn fail_in_pipeline(

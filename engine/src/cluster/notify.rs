@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_core::{Acknowledged, ErrorKind, Sending, TaskRef};
+use keyway_core::{ErrorKind, Sending, TaskRef};
 
 use crate::api::context::Shared;
 use crate::api::observer::Observer;
@@ -13,27 +13,6 @@ use crate::kafka::NotWritten;
 /// Returns the error of an attempt whose output could not be written.
 pub(crate) fn send_error_text(failure: &NotWritten) -> String {
     format!("an output could not be sent to {failure}")
-}
-
-/// Notifies the observer that a record's outputs were acknowledged.
-pub(crate) fn acknowledge(
-    sending: Sending<Message>,
-    is_overtaken: bool,
-    shared: &Arc<Shared>,
-    observer: Option<&dyn Observer>,
-) -> Acknowledged<Message> {
-    sending.payload.end_sends(None, shared);
-    let payload = notify_observer(
-        observer,
-        &sending.at,
-        sending.payload,
-        shared,
-        |observer, record| observer.done(record),
-    );
-    Acknowledged {
-        sending: Sending { payload, ..sending },
-        is_overtaken,
-    }
 }
 
 /// Notifies the observer of a failed attempt, and attaches the error to the record.

@@ -140,6 +140,10 @@ impl<P> Pipeline<P> {
         self.window = self.window.saturating_add(1);
     }
 
+    pub(crate) fn close_window(&mut self) {
+        self.window = 1;
+    }
+
     /// Ends a rewind if every send has its response, and returns the records that run again.
     #[inline]
     pub(crate) fn take_rewound(&mut self) -> Option<VecDeque<(TaskRef, Stage<P>)>> {

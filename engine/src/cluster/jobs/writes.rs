@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_core::{Acknowledged, DeadLetter, Sending, TaskRef};
+use keyway_core::{DeadLetter, Sending, TaskRef};
 
 use crate::api::dead_letters::{DeadLetters, Origin};
 use crate::api::hooks::SendRequest;
@@ -77,7 +77,7 @@ pub(crate) struct SendJob {
     pub(crate) stamp: Stamp,
 }
 
-/// The error for outputs that were not sent because an earlier record failed.
+/// The error on the spans of outputs that were not sent because an earlier record failed.
 pub(crate) const HELD_BACK: &str = "an earlier record of its key is being retried, and outputs are sent in the order of their records";
 
 /// How many records ahead each level of their data is prefetched. Thousands are in flight, so they leave the cache.
@@ -88,8 +88,8 @@ pub(crate) const PREFETCH_DISTANCE: usize = 4;
 pub(crate) enum WriterReply {
     /// All outputs of these records were acknowledged.
     Acknowledged {
-        sent: Vec<Acknowledged<Message>>,
-        /// Topics that had rejected outputs and accept them again.
+        sent: Vec<Sending<Message>>,
+        /// Each topic whose first output was acknowledged, or its first since a failure.
         recovered: Vec<String>,
     },
     /// Outputs or a dead letter could not be sent.
@@ -97,8 +97,10 @@ pub(crate) enum WriterReply {
         sending: Unsent,
         failure: NotWritten,
     },
-    /// Outputs were not sent because those of an earlier record in their lane failed.
-    NotSent(Sending<Message>),
+    /// Outputs were dropped unsent, because an earlier one of their lane was rejected, or their partition was revoked.
+    NotSent(Vec<Sending<Message>>),
+    /// These records are still being sent, and their output partition has more than its share of the budget.
+    Backlogged(Vec<TaskRef>),
     /// This record's dead letter was acknowledged.
     DeadLetterWritten(TaskRef),
     /// A dead letter could not be written.

@@ -107,12 +107,17 @@ impl Writes {
         match reply {
             WriterReply::Acknowledged { sent, recovered } => {
                 self.output_errors.clear_topics(&recovered);
-                core.outputs_written(prefetching(sent, |ack| Some(&ack.sending.payload)), now);
+                core.outputs_written(prefetching(sent, |ack| Some(&ack.payload)), now);
             }
             WriterReply::Failed { sending, failure } => {
                 self.on_write_failed(core, cx, sending, failure, now);
             }
-            WriterReply::NotSent(sending) => core.outputs_not_sent(sending, now),
+            WriterReply::NotSent(unsent) => {
+                for sending in unsent {
+                    core.outputs_not_sent(sending, now);
+                }
+            }
+            WriterReply::Backlogged(records) => core.outputs_backlogged(&records),
             WriterReply::DeadLetterWritten(at) => {
                 self.dead_letter_errors
                     .on_written(cx, &at, core.failed_key(&at), now);

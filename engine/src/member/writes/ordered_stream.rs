@@ -13,7 +13,7 @@ mod overdue;
 use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
-use keyway_core::{Acknowledged, Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
+use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
 use keyway_offsets::Offset;
 use slab::Slab;
 
@@ -45,7 +45,7 @@ pub(super) struct OrderedStream {
     /// The number of lanes that [need their acknowledgements](Lane::is_blocked).
     blocked_lanes: usize,
     outgoing: Vec<(Record, Ticket)>,
-    acknowledged: Vec<Acknowledged<Message>>,
+    acknowledged: Vec<Sending<Message>>,
     /// The assignments whose fetches the core has paused.
     paused: HashMap<PartitionSlot, Option<Epoch>>,
     /// True if a rate limit or a delay can fill the buffers, which no flush would relieve.
@@ -265,10 +265,7 @@ impl OrderedStream {
                 }
             },
         );
-        self.acknowledged.push(Acknowledged {
-            sending,
-            is_overtaken: false,
-        });
+        self.acknowledged.push(sending);
     }
 
     fn on_nack(

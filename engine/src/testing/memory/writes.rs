@@ -18,7 +18,7 @@ use crate::cluster::jobs::commits::{RejectedRecord, Transacted, TransactionJob};
 use crate::cluster::jobs::writes::{
     DeadLetterJob, HELD_BACK, OutputsJob, SendJob, Unsent, WriterReply,
 };
-use crate::cluster::notify::{acknowledge, fail_attempt, send_error_text};
+use crate::cluster::notify::{fail_attempt, send_error_text};
 use crate::cluster::staged::{dead_letter_record, in_writing_order, reject_staged};
 use crate::kafka::{ClientError, NotWritten, TopicPartition};
 use crate::testing::letters::TestLetter;
@@ -43,8 +43,8 @@ impl MemoryCluster {
         let observer = Some(&*observer);
         let lane = sending.at.lane;
         if failed.contains(&lane) && !self.shared.pipelines_outputs() {
-            let sending = fail_attempt(sending, HELD_BACK, &self.shared, observer);
-            return WriterReply::NotSent(sending);
+            sending.payload.end_sends(Some(HELD_BACK), &self.shared);
+            return WriterReply::NotSent(vec![sending]);
         }
         if let Err(refused) = self.write_outputs(&outputs, Some(&sending.payload), &stamp) {
             let (failure, why) = *refused;
@@ -55,8 +55,9 @@ impl MemoryCluster {
                 failure,
             };
         }
+        sending.payload.end_sends(None, &self.shared);
         WriterReply::Acknowledged {
-            sent: vec![acknowledge(sending, false, &self.shared, observer)],
+            sent: vec![sending],
             recovered: outputs
                 .iter()
                 .map(|output| output.topic.to_string())
