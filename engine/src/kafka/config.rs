@@ -28,8 +28,8 @@ use rdkafka::ClientConfig;
 pub(crate) use self::brokers::check_brokers;
 pub(super) use self::checksums::MockAddresses;
 pub(crate) use self::clients::{
-    FETCH_WAIT, configured_duration, fetch_bytes, has_no_linger, max_poll_interval,
-    pipelined_config, reader_config, shorten_fetch_wait, topic_refresh, transaction_timeout,
+    Batching, FETCH_WAIT, configured_duration, fetch_bytes, max_poll_interval, partitioner,
+    reader_config, shorten_fetch_wait, topic_refresh, transaction_timeout, writer_config,
 };
 pub(super) use self::clients::{
     consumer_config, is_session_lowered, partition_fetch_bytes, producer_config,

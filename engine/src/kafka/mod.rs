@@ -77,14 +77,13 @@ pub(crate) use admin::{AdminClient, Coordinator, TokenRequester};
 pub(crate) use close::{DeferredLeave, LeaveOutcome, StaticMember};
 #[cfg(feature = "serde")]
 pub(crate) use config::translate_jaas;
+pub(crate) use config::{
+    Batching, OffsetResetPolicy, Prefetch, Prepared, check_brokers, check_builder_property,
+    checked_properties, configured_duration, fetch_bytes, max_poll_interval, may_create_topics,
+    partitioner, prepare, reader_config, topic_refresh, transaction_timeout, writer_config,
+};
 pub use config::{ConfigError, certificates};
 pub(crate) use config::{FETCH_WAIT, VARIABLE, has_variable, shorten_fetch_wait};
-pub(crate) use config::{
-    OffsetResetPolicy, Prefetch, Prepared, check_brokers, check_builder_property,
-    checked_properties, configured_duration, fetch_bytes, has_no_linger, max_poll_interval,
-    may_create_topics, pipelined_config, prepare, reader_config, topic_refresh,
-    transaction_timeout,
-};
 pub(crate) use errors::CommitCode;
 pub use errors::{ClientError, DeniedWhat, ErrorCode};
 pub(crate) use group::{
@@ -95,11 +94,15 @@ pub(crate) use keyway_causal::TopicId;
 pub(crate) use native::prefetch::prefetch_value;
 #[cfg(feature = "serde")]
 pub(crate) use native::rotate_credentials;
-pub(crate) use native::{Description, NativeRecord, OffsetSpec, Outgoing, PurgeScope, RawHeader};
+pub(crate) use native::{
+    Description, NativeRecord, OffsetSpec, Outgoing, Partitioner, PlainMessages, PurgeScope,
+    RawHeader,
+};
 pub(crate) use native::{Failure as NativeFailure, MockCluster};
 pub use native::{MemberAssignment, Rights, crc32_partition_of, partition_of};
 pub(crate) use producer::{
-    DeliveryReport, NotWritten, OutputEnds, Producer, ProducerTokens, ProducerWaker,
+    DeliveryReport, NoMetadata, NotWritten, OutputEnds, Producer, ProducerMetadata, ProducerTokens,
+    ProducerWaker,
 };
 pub(crate) use record::{PartitionToken, RecordParts, Timestamp};
 pub(crate) use responses::ResponseTotals;

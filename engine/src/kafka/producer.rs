@@ -14,7 +14,9 @@ use super::TopicPartition;
 use super::config::{producer_config, transactional_config};
 use super::errors::{BatchContext, ClientError, FailureCause, is_neighbour_error};
 use super::leaks::Leaks;
-use super::native::{BatchReport, Failure, NativeProducer, Outgoing, ProducerEvent, PurgeScope};
+use super::native::{
+    BatchReport, Failure, NativeProducer, Outgoing, PlainMessages, ProducerEvent, PurgeScope,
+};
 use super::token::OauthToken;
 use crate::base::metrics::{CLIENT_THROTTLED, series};
 use crate::base::runbook;
@@ -44,6 +46,8 @@ impl fmt::Debug for Producer {
 pub(crate) struct DeliveryReport {
     /// The sequence number passed to [`Producer::produce`].
     pub(crate) number: u64,
+    /// True for the first message of each batch that librdkafka has built.
+    pub(crate) begins_batch: bool,
     pub(crate) result: Result<(), Box<NotWritten>>,
 }
 
@@ -75,10 +79,35 @@ impl NotWritten {
         }
     }
 
+    /// Returns the failure that each message of a rejected batch gets, if the broker names none.
+    #[cfg(test)]
+    pub(crate) fn of_batch(error: ClientError, messages: usize) -> Self {
+        let context = if messages == 1 {
+            BatchContext::None
+        } else {
+            BatchContext::Unnamed
+        };
+        Self {
+            cause: error.failure_cause(context),
+            ..Self::message_error(error, "t")
+        }
+    }
+
     /// Returns true if the message itself is the cause and would be rejected again, which fails its record's attempt.
     /// After any other failure the message is resent.
     pub(crate) fn is_message_error(&self) -> bool {
         self.cause == FailureCause::Message
+    }
+
+    /// Returns true if the topic rejects every message: it is missing, or its ACL is.
+    pub(crate) fn is_topic_error(&self) -> bool {
+        self.is_message_error() && self.error.is_denied() && !self.is_unknown_partition()
+    }
+
+    /// Returns true if the topic exists, but has fewer partitions.
+    pub(crate) fn is_unknown_partition(&self) -> bool {
+        self.error
+            .is_one_of(&[Rd::RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION])
     }
 
     /// Returns true if the message may be accepted in a smaller batch.
@@ -92,11 +121,6 @@ impl NotWritten {
             Rd::RD_KAFKA_RESP_ERR__PURGE_QUEUE,
             Rd::RD_KAFKA_RESP_ERR__PURGE_INFLIGHT,
         ])
-    }
-
-    /// Returns true if another message in the batch is the cause; that message has its own delivery report.
-    pub(crate) fn is_neighbour_error(&self) -> bool {
-        self.cause == FailureCause::Neighbour
     }
 }
 
@@ -181,6 +205,35 @@ impl Producer {
             .map_err(|failure| self.reason(failure, message.topic.to_owned(), BatchContext::None))
     }
 
+    /// Like [`Producer::produce`] for each message, which it removes. Returns those that librdkafka has rejected, by their numbers.
+    pub(crate) fn produce_plain(
+        &self,
+        topic: &str,
+        partition: i32,
+        plain: &mut PlainMessages<'_>,
+    ) -> Vec<(u64, NotWritten)> {
+        if plain.len() == 0 {
+            return Vec::new();
+        }
+        let rejected = self
+            .native
+            .produce_plain(topic, partition, plain)
+            .into_iter();
+        let reason = |failure| self.reason(failure, topic.to_owned(), BatchContext::None);
+        rejected
+            .map(|(number, failure)| (number, reason(failure)))
+            .collect()
+    }
+
+    /// See [`NativeProducer::while_paused`].
+    pub(crate) fn while_paused<T>(
+        &self,
+        partitions: &[(&str, i32)],
+        enqueue: impl FnOnce(bool) -> T,
+    ) -> T {
+        self.native.while_paused(partitions, enqueue)
+    }
+
     /// Waits up to `timeout` for an event, and returns all delivery reports that have arrived.
     pub(crate) fn poll(&self, timeout: Duration) -> Vec<DeliveryReport> {
         let mut timeout = timeout;
@@ -213,9 +266,12 @@ impl Producer {
         match event {
             ProducerEvent::Batch(batch) => {
                 let (first, context) = (reports.len(), batch_context(&batch));
-                reports.extend(batch.numbers.iter().map(|&number| DeliveryReport {
-                    number,
-                    result: Ok(()),
+                reports.extend(batch.numbers.iter().enumerate().map(|(index, &number)| {
+                    DeliveryReport {
+                        number,
+                        begins_batch: index == 0,
+                        result: Ok(()),
+                    }
                 }));
                 for (index, failed) in batch.failures {
                     let reason =
@@ -286,6 +342,12 @@ impl Producer {
             .refresh_topic(topic, timeout)
             .inspect_err(log)
             .ok()
+            .map(|partitions| partitions.len() as i32)
+    }
+
+    /// Returns a handle with which another thread requests metadata.
+    pub(crate) fn metadata(&self) -> ProducerMetadata {
+        ProducerMetadata(Arc::downgrade(&self.native))
     }
 
     /// Returns the fatal error, after which the producer sends nothing more.
@@ -351,6 +413,33 @@ impl ProducerWaker {
         if let Some(native) = native.upgrade() {
             native.wake();
         }
+    }
+}
+
+/// Requests metadata through a producer, until that is destroyed. A request delays [`Producer::close`].
+pub(crate) struct ProducerMetadata(Weak<NativeProducer>);
+
+/// Why a request for metadata has no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoMetadata {
+    /// The request was sent.
+    TimedOut,
+    NoBroker,
+}
+
+impl ProducerMetadata {
+    /// Returns for each partition of a topic whether it has a leader; none if the topic is missing, denied or invalid.
+    pub(crate) fn leaders(&self, topic: &str, timeout: Duration) -> Result<Vec<bool>, NoMetadata> {
+        let native = self.0.upgrade().ok_or(NoMetadata::NoBroker)?;
+        native
+            .refresh_topic(topic, timeout)
+            .or_else(|failure| match failure.code {
+                code if code == Rd::RD_KAFKA_RESP_ERR__TIMED_OUT as i32 => {
+                    Err(NoMetadata::TimedOut)
+                }
+                code if code == Rd::RD_KAFKA_RESP_ERR__INVALID_ARG as i32 => Ok(Vec::new()),
+                _ => Err(NoMetadata::NoBroker),
+            })
     }
 }
 

@@ -141,9 +141,26 @@ impl<'p> PackedOutput<'p> {
         self.lineage?.encode(stamp?)
     }
 
+    /// Returns the message, if it has no headers and no timestamp.
+    #[inline]
+    pub(crate) fn plain(&self) -> Option<Outgoing<'p>> {
+        let (message, headers) = self.split();
+        (message.timestamp.is_none() && headers.0.is_empty()).then_some(message)
+    }
+
     /// Returns the message without headers, and its headers.
     #[inline]
     pub(crate) fn unpack(&self) -> (Outgoing<'p>, Vec<RawHeader<'p>>) {
+        let (message, mut fields) = self.split();
+        let mut next = || fields.next().flatten();
+        (
+            message,
+            std::iter::from_fn(|| Some((next()?, next()))).collect(),
+        )
+    }
+
+    #[inline]
+    fn split(&self) -> (Outgoing<'p>, Fields<'p>) {
         let mut fields = self.fields.clone();
         let mut next = || fields.next().flatten();
         let message = Outgoing {
@@ -160,10 +177,7 @@ impl<'p> PackedOutput<'p> {
             value: next(),
             headers: &[],
         };
-        (
-            message,
-            std::iter::from_fn(|| Some((next()?, next()))).collect(),
-        )
+        (message, fields)
     }
 }
 

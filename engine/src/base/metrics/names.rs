@@ -275,6 +275,8 @@ metrics! {
     /// Time that a broker's quota throttled the consumer or the producer. The consumer's part needs
     /// `statistics.interval.ms`.
     CLIENT_THROTTLED = "keyway_client_throttled_seconds_total", Counter [broker];
+    /// Batches of outputs that librdkafka has split. After a rejection, a part of one can pass an earlier output.
+    OUTPUT_BATCHES_SPLIT = "keyway_output_batches_split_total", Counter;
     /// Mean request latency, including a fetch's wait for records. Needs `statistics.interval.ms`.
     CLIENT_ROUND_TRIP = "keyway_client_round_trip_seconds", Gauge [broker];
     /// Bytes of fetched keys and values, uncompressed.

@@ -45,13 +45,6 @@ impl Job {
         })
     }
 
-    pub(crate) fn at(&self) -> &TaskRef {
-        match self {
-            Job::Outputs(job) => &job.sending.at,
-            Job::DeadLetter(job) => &job.letter.at,
-        }
-    }
-
     /// Returns the outputs; none for a dead letter.
     pub(crate) fn output_list(&self) -> Option<&PackedOutputs> {
         match self {

@@ -311,14 +311,11 @@ impl KafkaThreads<'_> {
     /// Starts the thread that sends outputs and writes dead letters.
     fn start_writer(&self) -> Result<(Sender<Vec<Job>>, Option<ProducerWaker>), StartError> {
         let settings = self.settings;
-        let (config, tokens) = settings.producer_login();
         let writer = Writer::new(
-            config.clone(),
-            tokens,
+            settings,
             self.runtime.clone(),
             Arc::clone(&self.owned),
             Arc::clone(&self.shared),
-            settings.observer.clone(),
             self.responses.map(Response::Written),
         )
         .watching_topic_ids(self.topic_id_source());

@@ -64,7 +64,7 @@ impl Sends {
     }
 
     fn poll_reports(&mut self, timeout: Duration) {
-        for DeliveryReport { number, result } in self.producers.poll(timeout) {
+        for DeliveryReport { number, result, .. } in self.producers.poll(timeout) {
             if let Some(mut in_flight) = self.in_flight.remove(&number) {
                 in_flight.pending_reports -= 1;
                 in_flight.failure = in_flight.failure.or(result.err().map(|failure| *failure));

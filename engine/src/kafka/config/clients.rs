@@ -15,6 +15,7 @@ use rdkafka::ClientConfig;
 
 use super::checksums::set_default_check;
 use super::diagnose::{ALIASES, leading_number};
+use crate::kafka::native::Partitioner;
 
 /// Returns the number that a property is set to, under any of its names. Like librdkafka, it ignores text after the number.
 fn numeric_property(config: &ClientConfig, names: &[&str]) -> Option<f64> {
@@ -323,8 +324,7 @@ pub(super) fn set_default(config: &mut ClientConfig, property: &str, value: &str
 
 /// The engine's defaults for its producer.
 const PRODUCER_DEFAULTS: &[(&str, &str)] = &[
-    // Records with the same key wait for each other's outputs, so lingering adds latency to each record. Messages in
-    // quick succession are still batched.
+    // Messages in quick succession are batched, at little cost in latency.
     ("linger.ms", "1"),
     // Long enough for a leader election. After that the message has failed, and is resent.
     ("message.timeout.ms", "30000"),
@@ -372,9 +372,13 @@ pub(in crate::kafka) fn producer_config(member: &ClientConfig) -> ClientConfig {
     config
 }
 
-/// Returns true if the application has set `linger.ms=0`.
-pub(crate) fn has_no_linger(member: &ClientConfig) -> bool {
-    numeric_property(member, LINGER) == Some(0.0)
+/// Returns the producer's `partitioner`.
+pub(crate) fn partitioner(member: &ClientConfig) -> Partitioner {
+    Partitioner::named(
+        producer_config(member)
+            .get("partitioner")
+            .unwrap_or_default(),
+    )
 }
 
 /// The default transaction timeout.
@@ -383,37 +387,60 @@ pub(crate) fn has_no_linger(member: &ClientConfig) -> bool {
 /// look for timed-out transactions every 10 s.
 pub(crate) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default `linger.ms` where no record waits for its outputs, which is librdkafka's own. The writer's 1 ms would take four
-/// times as many requests.
-const PIPELINED_LINGER_MS: f64 = 5.0;
+/// The default `linger.ms` of transactions, which is librdkafka's own. 1 ms would take four times as many requests.
+const TRANSACTION_LINGER_MS: f64 = 5.0;
 
-/// Returns the member's configuration for a producer whose outputs no record waits for.
+/// Returns the member's configuration for a transactional producer.
 fn with_longer_linger(member: &ClientConfig) -> ClientConfig {
     let mut config = member.clone();
-    let has_time = |millis: f64| millis == 0.0 || millis > PIPELINED_LINGER_MS;
+    let has_time = |millis: f64| millis == 0.0 || millis > TRANSACTION_LINGER_MS;
     if numeric_property(member, MESSAGE_TIMEOUT).is_none_or(has_time) {
-        set_default(&mut config, LINGER[0], &PIPELINED_LINGER_MS.to_string());
+        set_default(&mut config, LINGER[0], &TRANSACTION_LINGER_MS.to_string());
     }
     config
 }
 
-/// Returns the member's configuration for a producer of pipelined outputs, and the default message timeout if that is disabled.
-///
-/// A message that times out is resent behind newer ones, whereas librdkafka's own retries keep the order.
-pub(crate) fn pipelined_config(member: &ClientConfig) -> (ClientConfig, Option<Duration>) {
-    let mut config = with_longer_linger(member);
-    if numeric_property(member, MESSAGE_TIMEOUT).is_some() {
-        return (config, None);
+/// The producer properties that the writer applies itself, since it builds the batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Batching {
+    /// `linger.ms`.
+    pub(crate) linger: Duration,
+    /// `batch.num.messages`.
+    pub(crate) max_messages: usize,
+    /// The max bytes of a batch's messages, by `batch.size` and `message.max.bytes`.
+    pub(crate) max_bytes: usize,
+    /// The age at which a message is reported as late: `message.timeout.ms`.
+    pub(crate) overdue_after: Duration,
+}
+
+/// What librdkafka counts towards a batch's size besides its messages: the request's header and the topic's name.
+const BATCH_OVERHEAD_BYTES: f64 = 512.0;
+
+/// Returns the member's configuration for the writer's producer, which sends each batch at once and never gives up a part of it.
+pub(crate) fn writer_config(member: &ClientConfig) -> (ClientConfig, Batching) {
+    let given = producer_config(member);
+    let number = |names: &[&str], default| numeric_property(&given, names).unwrap_or(default);
+    let timeout = Some(number(MESSAGE_TIMEOUT, 0.0)).filter(|millis| *millis > 0.0);
+    let timeout = timeout.unwrap_or(DEFAULT_MESSAGE_TIMEOUT_MS);
+    let max_bytes =
+        number(&["batch.size"], 1_000_000.0).min(number(&[MAX_MESSAGE_BYTES.0], f64::MAX));
+    let batching = Batching {
+        linger: Duration::from_micros((number(LINGER, 0.0) * 1_000.0) as u64),
+        max_messages: number(&["batch.num.messages"], 10_000.0) as usize,
+        max_bytes: (max_bytes - BATCH_OVERHEAD_BYTES) as usize,
+        overdue_after: Duration::from_millis(timeout as u64),
+    };
+    let mut config = member.clone();
+    for names in [LINGER, MESSAGE_TIMEOUT] {
+        config.remove(names[1]).set(names[0], "0");
     }
-    let disabled = configured_duration(&producer_config(&config), MESSAGE_TIMEOUT[0]);
-    config.set(MESSAGE_TIMEOUT[0], "0");
-    // The message timeout also bounds each request, which would otherwise wait twice as long for a frozen leader.
+    // Without a message timeout, a request would wait twice as long for a frozen leader.
     set_default(
         &mut config,
         "socket.timeout.ms",
         &DEFAULT_MESSAGE_TIMEOUT_MS.to_string(),
     );
-    (config, disabled)
+    (config, batching)
 }
 
 /// Derives the configuration of a transactional producer with this id.

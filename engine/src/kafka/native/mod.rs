@@ -49,9 +49,10 @@ pub(crate) use list::{Element, PartitionList};
 pub(crate) use message::HeaderSource;
 pub(crate) use message::NativeRecord;
 pub(crate) use mock::MockCluster;
+pub(crate) use partitioner::Partitioner;
 pub use partitioner::{crc32_partition_of, partition_of};
 pub(crate) use producer::{
-    BatchReport, NativeProducer, Outgoing, ProducerEvent, PurgeScope, RawHeader,
+    BatchReport, NativeProducer, Outgoing, PlainMessages, ProducerEvent, PurgeScope, RawHeader,
 };
 pub(crate) use properties::property_names;
 pub use queries::acls::Rights;

@@ -3,7 +3,8 @@
 //! Its only callbacks are for the log, throttling, requests, responses and connection states. Everything else comes as events of its main queue, which one thread takes with
 //! [`NativeProducer::next`]. The last owner destroys it, on that thread.
 
-use std::ffi::{c_char, c_void};
+use std::ffi::{c_char, c_int, c_void};
+use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,7 +18,8 @@ use rdkafka_sys::{
 use super::callbacks::{self, Callbacks, Throttled};
 use super::client::{self, MessageFailure};
 use super::credentials;
-use super::group::{Event, Queue, partition_count, set_token, set_token_failure};
+use super::group::{Event, Queue, read_topic_metadata, set_token, set_token_failure};
+use super::list::PartitionList;
 use super::message::Report;
 use super::raw::{self, ErrorText, Failure};
 use super::topic_handles::TopicHandles;
@@ -51,6 +53,36 @@ pub(crate) struct Outgoing<'m> {
     pub(crate) headers: &'m [RawHeader<'m>],
     /// The timestamp in milliseconds since the Unix epoch; `None` for the time of sending.
     pub(crate) timestamp: Option<i64>,
+}
+
+/// Messages for one partition that have neither headers nor a timestamp, so that librdkafka takes them in one call.
+#[derive(Default)]
+pub(crate) struct PlainMessages<'m> {
+    messages: Vec<sys::rd_kafka_message_t>,
+    bytes: PhantomData<&'m [u8]>,
+}
+
+impl<'m> PlainMessages<'m> {
+    pub(crate) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// Adds a message whose delivery report will carry `number`.
+    #[inline]
+    pub(crate) fn push(&mut self, key: Option<&'m [u8]>, value: Option<&'m [u8]>, number: u64) {
+        let ((key, key_len), (payload, len)) = (raw_parts(key), raw_parts(value));
+        self.messages.push(sys::rd_kafka_message_t {
+            err: sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR,
+            rkt: ptr::null_mut(),
+            partition: 0,
+            payload,
+            len,
+            key,
+            key_len,
+            offset: 0,
+            _private: ptr::without_provenance_mut(number as usize),
+        });
+    }
 }
 
 /// A header's name and value.
@@ -205,6 +237,65 @@ impl NativeProducer {
         Ok(())
     }
 
+    /// Like [`Self::produce`] for each message, which it removes. Returns those that librdkafka has rejected, by their numbers.
+    pub(crate) fn produce_plain(
+        &self,
+        topic: &str,
+        partition: i32,
+        plain: &mut PlainMessages<'_>,
+    ) -> Vec<(u64, Failure)> {
+        let (mut topics, messages) = (self.topics(), &mut plain.messages);
+        // SAFETY: this producer, which drops the cache first. The messages' bytes are borrowed, and the call copies them.
+        let accepted = unsafe {
+            topics.get(self.handle(), topic).map(|topic| {
+                let (start, count) = (messages.as_mut_ptr(), messages.len() as c_int);
+                sys::rd_kafka_produce_batch(
+                    topic,
+                    partition,
+                    sys::RD_KAFKA_MSG_F_COPY,
+                    start,
+                    count,
+                )
+            })
+        };
+        let mut rejected = Vec::new();
+        if accepted != Ok(messages.len() as c_int) {
+            topics.clear();
+            for message in messages.iter() {
+                // SAFETY: an initialized field, read as an integer since it may hold a broker's code.
+                let code = unsafe { (&raw const message.err).cast::<c_int>().read() };
+                let failure = accepted.clone().and_then(|_| Failure::check(code)).err();
+                rejected.extend(failure.map(|failure| (message._private.addr() as u64, failure)));
+            }
+        }
+        messages.clear();
+        rejected
+    }
+
+    /// Runs `enqueue` while these partitions are paused. librdkafka (2.16.0) takes a partition's messages and checks for a pause
+    /// under one lock, so it then finds them all at once. `enqueue` is told whether each partition was paused.
+    pub(crate) fn while_paused<T>(
+        &self,
+        partitions: &[(&str, i32)],
+        enqueue: impl FnOnce(bool) -> T,
+    ) -> T {
+        if partitions.is_empty() {
+            return enqueue(true);
+        }
+        let Ok(list) = PartitionList::of(partitions.iter().copied()) else {
+            return enqueue(false);
+        };
+        // SAFETY: a live producer and list.
+        unsafe { sys::rd_kafka_pause_partitions(self.handle(), list.as_ptr()) };
+        let result = enqueue(list.iter().all(|element| element.code == 0));
+        // SAFETY: as above. A resume wakes no broker's thread, but a flush does, and without a timeout it does nothing else.
+        unsafe {
+            sys::rd_kafka_resume_partitions(self.handle(), list.as_ptr());
+            sys::rd_kafka_flush(self.handle(), 0);
+        }
+        result
+    }
+
     /// Waits up to `timeout` for an event, and appends everything in it. Returns false if there was none. Only one
     /// thread may call this.
     pub(crate) fn next(&self, timeout: Duration, into: &mut Vec<ProducerEvent>) -> bool {
@@ -281,11 +372,32 @@ impl NativeProducer {
         unsafe { sys::rd_kafka_purge(self.handle(), flags) };
     }
 
-    /// Refreshes a topic's metadata, so that librdkafka discovers a missing topic that now exists. Returns the number of
-    /// its partitions.
-    pub(crate) fn refresh_topic(&self, topic: &str, timeout: Duration) -> Result<i32, Failure> {
-        // SAFETY: a live producer.
-        unsafe { partition_count(self.handle(), topic, timeout) }
+    /// Refreshes a topic's metadata, also for librdkafka itself. Returns for each partition whether it has a leader; none if the
+    /// topic is missing.
+    pub(crate) fn refresh_topic(
+        &self,
+        topic: &str,
+        timeout: Duration,
+    ) -> Result<Vec<bool>, Failure> {
+        // SAFETY: a live producer, and arrays of the stated lengths. No reference to an entry is made, since its error may be a
+        // number that its type does not list.
+        unsafe {
+            read_topic_metadata(self.handle(), topic, timeout, |metadata| {
+                let topic = (*metadata).topics;
+                let count = if (*metadata).topic_cnt > 0 {
+                    (*topic).partition_cnt as usize
+                } else {
+                    0
+                };
+                let mut has_leader = vec![false; count];
+                for partition in (0..count).map(|index| (*topic).partitions.add(index)) {
+                    if let Some(has_leader) = has_leader.get_mut((*partition).id as usize) {
+                        *has_leader = (*partition).leader >= 0;
+                    }
+                }
+                has_leader
+            })
+        }
     }
 
     /// Returns the producer's fatal error, if it has one. It sends nothing more then.
@@ -414,8 +526,6 @@ impl Drop for Headers {
 
 #[cfg(test)]
 mod tests {
-    use std::ffi::c_int;
-
     use super::*;
 
     #[allow(clashing_extern_declarations)]

@@ -15,8 +15,12 @@ fn reports(producer: &Producer, count: usize) -> Vec<(u64, Result<(), ClientErro
     while reports.len() < count {
         assert!(Instant::now() < deadline, "received only {reports:?}");
         let accepted = producer.poll(Duration::from_millis(50));
-        let to_pair =
-            |DeliveryReport { number, result }| (number, result.map_err(|failure| failure.error));
+        let to_pair = |report: DeliveryReport| {
+            (
+                report.number,
+                report.result.map_err(|failure| failure.error),
+            )
+        };
         reports.extend(accepted.into_iter().map(to_pair));
     }
     reports
@@ -200,18 +204,46 @@ fn producer_config_derives_from_member() {
 }
 
 #[test]
-fn pipelining_disables_only_the_default_timeout() {
-    let names = ["message.timeout.ms", "delivery.timeout.ms"];
-    for (property, timeouts, disabled_secs) in [
-        ("client.id", [Some("0"), None], Some(30)),
-        ("linger.ms", [Some("0"), None], Some(70)),
-        (names[0], [Some("40000"), None], None),
-        (names[1], [None, Some("40000")], None),
-    ] {
-        let (member, disabled) =
-            crate::kafka::pipelined_config(ClientConfig::new().set(property, "40000"));
+fn writer_applies_the_batching_properties_itself() {
+    let batching = |property, value| {
+        let (member, batching) =
+            crate::kafka::writer_config(ClientConfig::new().set(property, value));
         let config = crate::kafka::config::producer_config(&member);
-        assert_eq!(names.map(|name| config.get(name)), timeouts, "{property}");
-        assert_eq!(disabled.map(|timeout| timeout.as_secs()), disabled_secs);
+        let names = [
+            "message.timeout.ms",
+            "linger.ms",
+            "delivery.timeout.ms",
+            "queue.buffering.max.ms",
+        ];
+        assert_eq!(
+            names.map(|name| config.get(name)),
+            [Some("0"), Some("0"), None, None],
+            "{property}"
+        );
+        let (linger, overdue_after) = (
+            batching.linger.as_millis(),
+            batching.overdue_after.as_secs(),
+        );
+        (
+            linger,
+            batching.max_messages,
+            batching.max_bytes,
+            overdue_after,
+        )
+    };
+    for (property, value, expected) in [
+        ("client.id", "c", (1, 10_000, 999_488, 30)),
+        (
+            "queue.buffering.max.ms",
+            "40000",
+            (40_000, 10_000, 999_488, 70),
+        ),
+        ("delivery.timeout.ms", "40000", (1, 10_000, 999_488, 40)),
+        ("message.timeout.ms", "0", (1, 10_000, 999_488, 30)),
+        ("batch.num.messages", "5", (1, 5, 999_488, 30)),
+        ("batch.size", "16384", (1, 10_000, 15_872, 30)),
+        ("message.max.bytes", "1000", (1, 10_000, 488, 30)),
+    ] {
+        assert_eq!(batching(property, value), expected, "{property}");
     }
 }

@@ -1,150 +1,93 @@
-//! The order of each lane's outputs. A resent output would land after those of a later record, so that is either prevented or
-//! reported.
+//! Lanes with a rejected output. The core may have let their later records run, but those outputs must not be written.
 //!
-//! The lane indexes stay valid: a lane keeps its entry in the core's table as long as it has a record.
-
-use std::collections::VecDeque;
-use std::collections::hash_map::Entry;
+//! ```text
+//!            a rejection             the same record again          its job ends
+//!   (none) -------------> stopped -------------------------> retrying ----------> (none)
+//!                            '------- another record, which follows no send -----> (none)
+//! ```
+//!
+//! A lane's index may be reused. Its first job then follows no send, and ends what was left.
 
 use foldhash::HashMap;
-use keyway_core::{LaneIndex, Sending};
+use keyway_core::{LaneIndex, TaskRef};
+use keyway_offsets::Offset;
 
-use crate::api::record::Message;
-use crate::cluster::jobs::writes::{Job, OutputsJob};
+#[derive(Default)]
+pub(super) struct RejectedLanes(HashMap<LaneIndex, Lane>);
 
-pub(super) enum SendLanes {
-    /// A lane's outputs are sent one record at a time. Holds the lanes whose outputs are being sent, each with the jobs that wait
-    /// behind them. The core starts a lane's next record only after the acknowledgement, so those are of one handler batch.
-    Serial(HashMap<LaneIndex, VecDeque<OutputsJob>>),
-    /// All outputs are sent at once. Indexed by lane.
-    Pipelined(Vec<NewestJobs>),
+enum Lane {
+    Stopped {
+        /// The number of the oldest rejected job.
+        after: u64,
+        /// Its record, if that is the cause and not its topic.
+        suspect: Option<Offset>,
+    },
+    /// The suspect's outputs are sent apart from the others, so the jobs that follow it wait here.
+    Retrying { followers: Vec<usize> },
 }
 
-/// The highest numbers of a lane's jobs that have sent a message, and that had one acknowledged.
-#[derive(Clone, Copy, Default)]
-pub(super) struct NewestJobs {
-    sent: u64,
-    written: u64,
+/// What happens to a new job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Send,
+    /// Each message gets a batch of its own, since it may be rejected again.
+    SendAlone,
+    /// It is returned by [`RejectedLanes::stop`] or [`RejectedLanes::end_retry`].
+    Wait,
+    Drop,
 }
 
-impl SendLanes {
-    pub(super) fn new(is_pipelined: bool) -> Self {
-        if is_pipelined {
-            Self::Pipelined(Vec::new())
-        } else {
-            Self::Serial(HashMap::default())
-        }
-    }
-
-    /// Returns the job if it may be written immediately, which a dead letter always may. Otherwise queues it.
-    pub(super) fn enter(&mut self, job: Job) -> Option<Job> {
-        match (self, job) {
-            (Self::Serial(lanes), Job::Outputs(job)) => match lanes.entry(job.sending.at.lane) {
-                Entry::Occupied(queued) => {
-                    queued.into_mut().push_back(job);
-                    None
-                }
-                Entry::Vacant(idle) => {
-                    idle.insert(VecDeque::new());
-                    Some(Job::Outputs(job))
-                }
-            },
-            (_, job) => Some(job),
-        }
-    }
-
-    /// Records that a job has sent a message. Returns true if a later job of its lane has done so before.
-    pub(super) fn record_send(&mut self, lane: LaneIndex, job: u64) -> bool {
-        let Self::Pipelined(newest) = self else {
-            return false;
+impl RejectedLanes {
+    /// `follows` is [`Sending::follows`](keyway_core::Sending::follows), and `key` identifies the job.
+    #[inline]
+    pub(super) fn admit(&mut self, at: &TaskRef, follows: bool, key: usize) -> Admission {
+        let Some(lane) = self.0.get_mut(&at.lane) else {
+            return Admission::Send;
         };
-        let lane = lane.0 as usize;
-        if newest.len() <= lane {
-            newest.resize(lane + 1, NewestJobs::default());
-        }
-        let newest = &mut newest[lane].sent;
-        *newest = job.max(*newest);
-        *newest > job
-    }
-
-    /// Records that a message of a job was acknowledged.
-    pub(super) fn record_written(&mut self, lane: LaneIndex, job: u64) {
-        if let Self::Pipelined(newest) = self {
-            let newest = &mut newest[lane.0 as usize].written;
-            *newest = job.max(*newest);
-        }
-    }
-
-    /// Forgets the sends without an acknowledgement, while none is in flight. They are all resent, so they overtake nothing.
-    pub(super) fn forget_unwritten(&mut self) {
-        if let Self::Pipelined(lanes) = self {
-            for newest in lanes {
-                newest.sent = newest.written;
+        match lane {
+            Lane::Retrying { followers } => {
+                followers.push(key);
+                Admission::Wait
+            }
+            Lane::Stopped { .. } if follows => Admission::Drop,
+            Lane::Stopped { suspect, .. } if *suspect == Some(at.offset) => {
+                *lane = Lane::Retrying {
+                    followers: Vec::new(),
+                };
+                Admission::SendAlone
+            }
+            Lane::Stopped { .. } => {
+                self.0.remove(&at.lane);
+                Admission::Send
             }
         }
     }
 
-    /// Records that a record's outputs were acknowledged. Returns the lane's next job.
-    pub(super) fn sent(&mut self, lane: LaneIndex) -> Option<Job> {
-        let Self::Serial(lanes) = self else {
+    /// Returns true if an earlier job of this one's lane was rejected.
+    pub(super) fn is_behind_rejected(&self, at: &TaskRef, number: u64) -> bool {
+        matches!(self.0.get(&at.lane), Some(Lane::Stopped { after, .. }) if *after < number)
+    }
+
+    /// Records the rejection of a job that is behind no other. Returns the jobs that have waited for it.
+    pub(super) fn stop(&mut self, at: &TaskRef, number: u64, is_suspect: bool) -> Vec<usize> {
+        let stopped = Lane::Stopped {
+            after: number,
+            suspect: is_suspect.then_some(at.offset),
+        };
+        match self.0.insert(at.lane, stopped) {
+            Some(Lane::Retrying { followers }) => followers,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Records that a job has ended. If it was a retry, returns the jobs that have waited for it.
+    #[inline]
+    pub(super) fn end_retry(&mut self, lane: LaneIndex) -> Option<Vec<usize>> {
+        let Lane::Retrying { followers } = self.0.get_mut(&lane)? else {
             return None;
         };
-        let mut queued = lanes.remove(&lane)?;
-        let next = queued.pop_front()?;
-        lanes.insert(lane, queued);
-        Some(Job::Outputs(next))
-    }
-
-    /// Records that a record's outputs could not be sent. Returns the outputs queued behind them in the lane, which
-    /// must not be written either.
-    pub(super) fn failed(&mut self, lane: LaneIndex) -> impl Iterator<Item = Sending<Message>> {
-        let queued = match self {
-            Self::Serial(lanes) => lanes.remove(&lane),
-            Self::Pipelined(_) => None,
-        };
-        queued.into_iter().flatten().map(|job| job.sending)
-    }
-
-    pub(super) fn clear(&mut self) {
-        if let Self::Serial(lanes) = self {
-            lanes.clear();
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_written_jobs_overtake_after_purge() {
-        let (mut lanes, lane) = (SendLanes::new(true), LaneIndex(0));
-        for job in 1..=4 {
-            lanes.record_send(lane, job);
-        }
-        lanes.record_written(lane, 2);
-        lanes.forget_unwritten();
-        let overtaken = [1, 3, 4].map(|job| lanes.record_send(lane, job));
-        assert_eq!(overtaken, [true, false, false]);
-    }
-
-    #[test]
-    fn resend_behind_later_job_is_overtaken() {
-        let mut lanes = SendLanes::new(true);
-        let sends = [
-            (3, 1),
-            (3, 1),
-            (0, 2),
-            (3, 1),
-            (3, 4),
-            (3, 1),
-            (3, 4),
-            (0, 2),
-        ];
-        let overtaken = sends.map(|(lane, job)| lanes.record_send(LaneIndex(lane), job));
-        assert_eq!(
-            overtaken,
-            [false, false, false, false, false, true, false, false]
-        );
+        let followers = std::mem::take(followers);
+        self.0.remove(&lane);
+        Some(followers)
     }
 }

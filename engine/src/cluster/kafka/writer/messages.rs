@@ -5,7 +5,7 @@ use crate::api::dead_letters::{DeadLetters, Origin, OutgoingDeadLetter};
 use crate::api::output::PackedOutputs;
 use crate::api::record::{Message, Record};
 use crate::cluster::causal_header::send_stamped;
-use crate::kafka::{NotWritten, Producer};
+use crate::kafka::{NotWritten, Outgoing, Producer};
 
 /// The messages that are written for one record.
 #[derive(Clone, Copy)]
@@ -47,33 +47,62 @@ impl<'r> Messages<'r> {
         (0..).map_while(move |index| self.get(index))
     }
 
-    /// Passes the message at `index` to librdkafka, which copies it. Its delivery report carries `number`.
+    /// Returns the message at `index` if it has no headers and no timestamp. `stamp` is the causes header, if there is one.
+    #[inline]
+    pub(crate) fn plain(self, index: usize, stamp: Option<&[u8]>) -> Option<Outgoing<'r>> {
+        match (self, stamp) {
+            (Self::Outputs { outputs, .. }, None) => outputs.get(index)?.plain(),
+            _ => None,
+        }
+    }
+
+    /// Calls `read` with the message at `index`, which exists.
     ///
-    /// `stamp` is the causes header, if causal delivery is enabled.
-    pub(crate) fn produce(
+    /// # Errors
+    /// If it has a reserved header.
+    #[inline]
+    pub(crate) fn read<T>(
         self,
         index: usize,
-        number: u64,
-        producer: &Producer,
         stamp: Option<&[u8]>,
         shared: &Shared,
-    ) -> Result<(), NotWritten> {
+        read: impl FnOnce(&Outgoing<'_>) -> Result<T, NotWritten>,
+    ) -> Result<T, NotWritten> {
         match self {
             Self::Outputs { outputs, of } => {
-                let Some(output) = outputs.get(index) else {
-                    return Ok(());
-                };
-                send_stamped(&output, Some(of), stamp, |message| {
-                    producer.produce(message, number)
-                })
+                let output = outputs.get(index).expect("the index is below `len`");
+                send_stamped(&output, Some(of), stamp, read)
             }
             Self::DeadLetter { record, to, origin } => {
                 let now = shared.clock().wall_millis();
                 let letter = OutgoingDeadLetter::of(record, to.form(), origin, now);
                 let lineage = record.dead_letter_lineage(stamp);
                 let headers = letter.headers(stamp, lineage.as_deref());
-                producer.produce(&letter.outgoing(to.topic(), &headers), number)
+                read(&letter.outgoing(to.topic(), &headers))
             }
         }
+    }
+
+    /// Passes the message at `index` to librdkafka, which copies it. Its delivery report carries `number`. Without a `partition`,
+    /// librdkafka chooses one.
+    pub(crate) fn produce(
+        self,
+        index: usize,
+        partition: Option<i32>,
+        number: u64,
+        producer: &Producer,
+        stamp: Option<&[u8]>,
+        shared: &Shared,
+    ) -> Result<(), NotWritten> {
+        self.read(index, stamp, shared, |message| {
+            let partition = partition.or(message.partition);
+            producer.produce(
+                &Outgoing {
+                    partition,
+                    ..*message
+                },
+                number,
+            )
+        })
     }
 }

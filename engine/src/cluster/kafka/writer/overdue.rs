@@ -1,46 +1,51 @@
-//! Finds late messages. Their topic may have been recreated. If librdkafka retries them without a timeout, those that
-//! would have timed out are reported.
+//! Finds late messages. Their topic may have been deleted or recreated. They never time out, so those that would have are reported.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Writer;
+use super::queue::Queue;
 use super::topic_ids::RECHECK_AFTER;
 
 /// The time between two searches for overdue messages, as in librdkafka.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
+pub(super) fn is_late(queue: &Queue, now: Instant) -> bool {
+    queue
+        .oldest(now)
+        .is_some_and(|(_, age)| age >= RECHECK_AFTER)
+}
+
 impl Writer {
     pub(super) fn scan_for_overdue(&mut self, now: Instant) {
-        if now - self.scanned_for_overdue_at < SCAN_INTERVAL {
+        if now - self.scanned_at < SCAN_INTERVAL {
             return;
         }
-        self.scanned_for_overdue_at = now;
-        let messages = self.in_flight.iter().map(|(_, message)| message);
-        for late in messages.filter(|message| now - message.sent_at >= RECHECK_AFTER) {
-            if let Some((topic, _)) = self.jobs[late.job.key].message(late.index) {
-                self.producers.recheck_topic_id(topic);
+        self.scanned_at = now;
+        self.topics.shrink(now);
+        for key in Vec::from_iter(self.topics.topics.iter().map(|(key, _)| key)) {
+            let topic = &self.topics.topics[key];
+            let unplaced = &self.topics.queues[topic.unplaced];
+            let is_stuck = unplaced.batch.is_some() && is_late(unplaced, now);
+            let is_used = topic.partitions() > 0 || !unplaced.is_empty();
+            // The topic's other messages wait for one that librdkafka has placed, perhaps in a partition without a leader.
+            if is_used && self.update_layout(key, now) > 0 && is_stuck {
+                self.begin_purge(now);
             }
         }
-        if let Some(max_age) = self.overdue_after {
-            self.report_overdue(max_age, now);
-        }
-    }
-
-    fn report_overdue(&mut self, max_age: Duration, now: Instant) {
-        let messages = self.in_flight.iter().map(|(_, message)| *message);
-        let overdue = Vec::from_iter(messages.filter(|message| now - message.sent_at >= max_age));
-        for message in overdue {
-            let job = &mut self.jobs[message.job.key];
-            let topic = job.message(message.index).map(|(topic, _)| topic);
-            let Some(topic) = topic.filter(|topic| self.topics.is_report_due(topic)) else {
-                continue;
-            };
-            if let Ok(producer) = self.producers.current() {
-                let failure = producer.timeout_error(topic);
-                if !job.failing_topics.contains(&failure.topic) {
-                    job.failing_topics.push(failure.topic.clone());
-                }
-                self.report_delay(message.job, failure);
+        for key in self.topics.active.clone() {
+            let queue = &self.topics.queues[key];
+            let topic = Arc::clone(&self.topics.topics[queue.topic].name);
+            if is_late(queue, now) {
+                self.producers.recheck_topic_id(&topic);
+                self.producers.refresh_layout(&topic);
+            }
+            let is_overdue = |(_, age)| age >= self.batching.overdue_after + self.batching.linger;
+            if queue.oldest(now).is_some_and(is_overdue)
+                && let Ok(producer) = self.producers.current()
+            {
+                let failure = producer.timeout_error(&topic);
+                self.report_delay(key, failure, now);
             }
         }
     }

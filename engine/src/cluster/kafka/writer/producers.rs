@@ -1,11 +1,14 @@
 //! The producer of one thread. It is created with the first message, and replaced when its state may be invalid.
 
+use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use tokio::runtime::Handle;
 
+use super::layouts::{Layout, Layouts};
 use super::topic_ids::{OutputTopicIds, TopicIdSource};
 use crate::base::runbook;
 use crate::config::resolved::Partitioners;
@@ -44,6 +47,7 @@ pub(crate) struct Producers {
     provider: Option<TokenProvider>,
     runtime: Option<Handle>,
     partitioners: Partitioners,
+    layouts: Layouts,
     topic_ids: Option<OutputTopicIds>,
     /// `None` before the first message, and after a producer was discarded.
     current: Option<Producer>,
@@ -84,6 +88,7 @@ impl Producers {
         runtime: Option<Handle>,
     ) -> Self {
         Self {
+            layouts: Layouts::new(&config),
             kind,
             config,
             provider,
@@ -219,6 +224,39 @@ impl Producers {
         reports
     }
 
+    /// Returns a topic's partitions as far as they are known, and requests them if they are unknown or old.
+    pub(crate) fn layout(&mut self, topic: &str, now: Instant) -> Option<Layout> {
+        let own = self.partitioners.get(topic).copied();
+        self.layouts.get(topic, own, now)
+    }
+
+    /// Requests a topic's partitions again. librdkafka learns from the response too.
+    pub(crate) fn refresh_layout(&mut self, topic: &str) {
+        self.layouts.refresh(topic);
+    }
+
+    /// Forgets a topic's partitions.
+    pub(crate) fn forget_layout(&mut self, topic: &str) {
+        self.layouts.forget(topic);
+    }
+
+    /// Sends the requests for partitions, and returns the topics that a broker has responded for.
+    ///
+    /// # Errors
+    /// As [`Producers::current`], if a request is due.
+    pub(crate) fn poll_layouts(&mut self, now: Instant) -> Result<Vec<Arc<str>>, ClientError> {
+        if self.layouts.is_request_due(now) {
+            let metadata = self.current()?.metadata();
+            self.layouts.request(metadata, now);
+        }
+        Ok(self.layouts.take_responses(now))
+    }
+
+    /// Returns true while a topic's partitions are being requested.
+    pub(super) fn awaits_layouts(&self) -> bool {
+        self.layouts.is_pending()
+    }
+
     /// Records delivery reports that were polled from the producer itself.
     pub(crate) fn record_reports(&mut self, reports: &[DeliveryReport]) {
         self.backoff.has_written |= reports.iter().any(|report| report.result.is_ok());
@@ -301,9 +339,19 @@ impl Producers {
     /// Closes the producer and discards its unsent messages. Blocks until librdkafka has shut down.
     pub(crate) fn close_current(&mut self) {
         self.waker.detach();
-        if let Some(producer) = self.current.take() {
-            producer.close();
+        if let Some(close) = self.take_current() {
+            close();
         }
+    }
+
+    /// Stops the producer's writes, and returns what closes it once no request for metadata uses it.
+    fn take_current(&mut self) -> Option<impl FnOnce() + Send + use<>> {
+        let (request, producer) = (self.layouts.reset(), self.current.take()?);
+        producer.purge(PurgeScope::All);
+        Some(move || {
+            drop(request.map(JoinHandle::join));
+            producer.close();
+        })
     }
 
     /// Like [`Producers::close_current`], but on another thread.
@@ -326,9 +374,9 @@ impl Producers {
             ids.on_producer_discarded();
         }
         self.waker.detach();
-        if let Some(producer) = self.current.take() {
+        if let Some(close) = self.take_current() {
             let closer = std::thread::Builder::new().name("keyway-closer".to_owned());
-            if let Err(error) = closer.spawn(client_thread(|| producer.close())) {
+            if let Err(error) = closer.spawn(client_thread(close)) {
                 tracing::error!(
                     %error,
                     runbook = runbook::THREADS,

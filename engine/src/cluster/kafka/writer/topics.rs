@@ -1,161 +1,218 @@
-//! Topics that messages could not be written to.
+//! The output topics with their queues, and the choice of a message's queue.
 
-use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::Producers;
-use crate::kafka::{DeniedWhat, NotWritten};
+use foldhash::HashMap;
+use slab::Slab;
 
-/// The timeout of a metadata request for a missing topic. Messages to other topics wait meanwhile.
-const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
+use super::layouts::{Layout, Placement};
+use super::queue::{Entry, Queue};
+use crate::kafka::{Batching, Outgoing};
 
-/// The max number of topics tracked. Beyond that all are forgotten, which costs a metadata request or delays a status
-/// line.
-const MAX_TOPICS: usize = 1_000;
+/// How long a topic without messages keeps its queues.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The interval between two reports that messages to a topic are delayed. The status drops such a report after 5
-/// minutes.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Topics that have rejected or delayed messages and accepted none since.
-#[derive(Debug, Default)]
-pub(crate) struct FailingTopics {
-    /// Each topic with the time of its latest recorded failure.
-    failed_at: HashMap<String, Instant>,
-    /// Topics that were missing at the last attempt, in the order in which their metadata is refreshed.
-    missing: VecDeque<String>,
+pub(super) struct Topic {
+    pub(super) name: Arc<str>,
+    /// `None` until a broker has described the topic.
+    layout: Option<Layout>,
+    /// The keys of its queues, by partition.
+    partitions: Vec<usize>,
+    /// The key of the queue for messages whose partition is not known.
+    pub(super) unplaced: usize,
+    /// The partition that has last got a message for which any will do.
+    sticky: usize,
+    pub(super) state: TopicState,
+    /// When a delay was last reported.
+    pub(super) reported_at: Option<Instant>,
+    used_at: Instant,
 }
 
-impl FailingTopics {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.failed_at.is_empty()
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TopicState {
+    /// It has acknowledged nothing yet, or nothing since a failure.
+    Unproven,
+    Accepting,
+    /// The delay of this queue was reported. What the topic's other partitions acknowledge does not end that.
+    Delayed(usize),
+    /// It or its ACL was missing. librdkafka remembers that, so each batch waits for new metadata.
+    Rejecting,
+}
+
+impl Topic {
+    pub(super) fn partitions(&self) -> usize {
+        self.partitions.len()
     }
 
-    /// Returns true if any topic was missing at its last attempt.
-    pub(crate) fn any_missing(&self) -> bool {
-        !self.missing.is_empty()
+    pub(super) fn queues(&self) -> impl Iterator<Item = usize> {
+        self.partitions.iter().copied().chain([self.unplaced])
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Topics {
+    pub(super) topics: Slab<Topic>,
+    pub(super) queues: Slab<Queue>,
+    by_name: HashMap<Arc<str>, usize>,
+    /// The latest message's topic.
+    last: usize,
+    /// Each queue that has messages, and those that were emptied since the last [`Topics::prune`].
+    pub(super) active: Vec<usize>,
+    /// Indexed by queue.
+    is_active: Vec<bool>,
+    /// The cost of all messages, as of the last [`Topics::prune`] and with those added since.
+    cost: usize,
+}
+
+impl Topics {
+    pub(super) fn find(&self, name: &str) -> Option<usize> {
+        self.by_name.get(name).copied()
     }
 
-    pub(crate) fn contains(&self, topic: &str) -> bool {
-        self.failed_at.contains_key(topic)
-    }
-
-    /// Records a failure of the topic.
-    pub(crate) fn record_failure(&mut self, topic: &str) {
-        if self.failed_at.len() >= MAX_TOPICS {
-            self.failed_at.clear();
+    #[inline]
+    fn find_or_add(&mut self, name: &str, now: Instant) -> usize {
+        if self
+            .topics
+            .get(self.last)
+            .is_none_or(|last| *last.name != *name)
+        {
+            self.last = self.find(name).unwrap_or_else(|| self.add(name, now));
         }
-        self.failed_at.insert(topic.to_owned(), Instant::now());
+        self.last
     }
 
-    /// Returns the time since the topic's last recorded failure.
-    pub(crate) fn time_since_failure(&self, topic: &str) -> Option<Duration> {
-        self.failed_at.get(topic).map(Instant::elapsed)
+    fn add(&mut self, name: &str, now: Instant) -> usize {
+        let (name, key) = (Arc::from(name), self.topics.vacant_key());
+        let unplaced = self.add_queue(key, None, now);
+        self.by_name.insert(Arc::clone(&name), key);
+        self.topics.insert(Topic {
+            name,
+            layout: None,
+            partitions: Vec::new(),
+            unplaced,
+            sticky: 0,
+            state: TopicState::Unproven,
+            reported_at: None,
+            used_at: now,
+        })
     }
 
-    /// Returns true unless a failure of the topic was reported recently. One report is enough for all its messages.
-    pub(super) fn is_report_due(&self, topic: &str) -> bool {
-        self.time_since_failure(topic)
-            .is_none_or(|since| since >= REPORT_INTERVAL)
+    fn add_queue(&mut self, topic: usize, partition: Option<i32>, now: Instant) -> usize {
+        let key = self.queues.insert(Queue::new(topic, partition, now));
+        self.is_active
+            .resize(self.is_active.len().max(key + 1), false);
+        key
     }
 
-    /// Records that the topic accepted a message. Returns true if it was failing.
-    pub(crate) fn accept(&mut self, topic: &str) -> bool {
-        self.failed_at.remove(topic).is_some()
-    }
-
-    /// Remembers the topic of this failure if it is missing.
-    pub(crate) fn record_missing(&mut self, failure: &NotWritten) {
-        let Some(DeniedWhat::MissingTopic(topic)) = failure.error.denied_what() else {
-            return;
-        };
-        if self.missing.len() >= MAX_TOPICS {
-            self.missing.clear();
-        }
-        if !self.missing.contains(topic) {
-            self.missing.push_back(topic.clone());
-        }
-    }
-
-    /// Refreshes the metadata of one missing topic, so that librdkafka discovers it if it was created since. Returns
-    /// false if no `wanted` topic is missing.
-    pub(crate) fn refresh_missing(
+    /// Returns the key of a message's queue.
+    #[inline]
+    pub(super) fn queue_of(
         &mut self,
-        producers: &mut Producers,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> bool {
-        let Some(topic) = self.next_missing(is_wanted) else {
-            return false;
+        message: &Outgoing<'_>,
+        batching: &Batching,
+        now: Instant,
+    ) -> usize {
+        let key = self.find_or_add(message.topic, now);
+        let topic = &mut self.topics[key];
+        let Some(layout) = &topic.layout else {
+            return topic.unplaced;
         };
-        if let Ok(producer) = producers.current() {
-            producer.refresh_topic(&topic, METADATA_TIMEOUT);
+        match layout.place(message) {
+            Placement::Partition(partition) => topic.partitions[partition],
+            Placement::Unknown => topic.unplaced,
+            Placement::Any => {
+                // As with Kafka's sticky partitioner, they fill one batch at a time. The next is that with the least to do.
+                let (count, queue) = (topic.partitions.len(), |at| {
+                    &self.queues[topic.partitions[at]]
+                });
+                let is_offline = |at| !layout.has_leader(at) || queue(at).is_stalled(now);
+                if !queue(topic.sticky).is_filling(batching) || is_offline(topic.sticky) {
+                    let in_turn = (1..=count).map(|step| (topic.sticky + step) % count);
+                    let next = in_turn.min_by_key(|&at| (is_offline(at), queue(at).cost()));
+                    topic.sticky = next.unwrap_or_default();
+                }
+                topic.partitions[topic.sticky]
+            }
         }
-        true
     }
 
-    /// Refreshes the metadata of all `wanted` missing topics, and returns those that a broker still reports as missing.
-    pub(crate) fn still_missing(
+    /// Adds a message to a queue. Returns the topic's name if the queue has to wait for its metadata from now on.
+    #[inline]
+    pub(super) fn push(
         &mut self,
-        producers: &mut Producers,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> Vec<String> {
-        let Ok(producer) = producers.current() else {
-            return Vec::new();
-        };
-        // Ends at the first request without a response, so that an outage costs one timeout.
-        let refreshed = std::iter::from_fn(|| {
-            let topic = self.next_missing(&is_wanted)?;
-            Some((producer.refresh_topic(&topic, METADATA_TIMEOUT)?, topic))
+        key: usize,
+        entry: Entry,
+        is_retry: bool,
+        now: Instant,
+    ) -> Option<&str> {
+        if !std::mem::replace(&mut self.is_active[key], true) {
+            self.active.push(key);
+        }
+        self.cost += entry.cost as usize;
+        let queue = &mut self.queues[key];
+        let (topic, was_empty) = (&self.topics[queue.topic], queue.is_empty());
+        queue.push(entry, is_retry, now);
+        let is_doubtful = queue.partition.is_none() || topic.state == TopicState::Rejecting;
+        queue.awaits_metadata |= was_empty && is_doubtful;
+        (was_empty && is_doubtful).then_some(&topic.name)
+    }
+
+    /// Returns true if a queue has more than its share of this budget, which is as much as is still free. So any number of
+    /// stuck queues leave a part of it to the others, and one busy queue can use half.
+    #[inline]
+    pub(super) fn exceeds_share(&self, key: usize, budget: usize) -> bool {
+        self.queues[key].cost() + self.cost > budget
+    }
+
+    /// Adopts a layout with at least as many partitions.
+    pub(super) fn set_layout(&mut self, key: usize, layout: Layout, now: Instant) {
+        for partition in self.topics[key].partitions()..layout.partitions() {
+            let queue = self.add_queue(key, Some(partition as i32), now);
+            self.topics[key].partitions.push(queue);
+        }
+        self.topics[key].layout = Some(layout);
+    }
+
+    /// Forgets all layouts, and takes all messages. No batch may be in flight.
+    pub(super) fn forget_layouts(&mut self) -> Vec<(Entry, bool)> {
+        let queues = self.queues.iter_mut();
+        let entries = Vec::from_iter(queues.flat_map(|(_, queue)| queue.take_if(|_| true)));
+        self.prune();
+        self.queues.retain(|_, queue| queue.partition.is_none());
+        for (_, topic) in &mut self.topics {
+            (topic.layout, topic.partitions, topic.sticky) = (None, Vec::new(), 0);
+        }
+        entries
+    }
+
+    /// Removes the empty queues from [`Topics::active`].
+    pub(super) fn prune(&mut self) {
+        self.cost = 0;
+        self.active.retain(|&key| {
+            let queue = &self.queues[key];
+            self.cost += queue.cost();
+            self.is_active[key] = !queue.is_empty();
+            !queue.is_empty()
         });
-        let missing = refreshed.filter(|(partitions, _)| *partitions == 0);
-        missing.map(|(_, topic)| topic).collect()
     }
 
-    fn next_missing(&mut self, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
-        let index = self.missing.iter().position(|topic| is_wanted(topic))?;
-        self.missing.remove(index)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::kafka::ClientError;
-
-    fn missing(topic: &str) -> NotWritten {
-        NotWritten::message_error(ClientError::missing_topic(topic), topic)
+    pub(super) fn record_use(&mut self, key: usize, now: Instant) {
+        self.topics[key].used_at = now;
     }
 
-    /// If the first topic were refreshed every time, the creation of the second would never be noticed.
-    #[test]
-    fn missing_topics_refresh_round_robin() {
-        let mut topics = FailingTopics::default();
-        let mut refreshed = Vec::new();
-        for _ in 0..4 {
-            topics.record_missing(&missing("a"));
-            topics.record_missing(&missing("b"));
-            refreshed.extend(topics.next_missing(|_| true));
-        }
-        assert_eq!(refreshed, ["a", "b", "a", "b"]);
-        assert_eq!(topics.next_missing(|topic| topic == "c"), None);
-    }
-
-    #[test]
-    fn topic_fails_until_a_write_succeeds() {
-        let mut topics = FailingTopics::default();
-        topics.record_failure("a");
-        assert!(topics.contains("a") && !topics.contains("b"));
-        assert!(topics.accept("a") && !topics.accept("a"));
-        assert!(topics.is_empty());
-    }
-
-    #[test]
-    fn tracked_topics_are_bounded() {
-        let mut topics = FailingTopics::default();
-        for number in 0..2 * MAX_TOPICS {
-            topics.record_failure(&number.to_string());
-            topics.record_missing(&missing(&number.to_string()));
-        }
-        assert!(topics.failed_at.len() <= MAX_TOPICS && topics.missing.len() <= MAX_TOPICS);
+    /// Forgets the topics that are no longer used, and frees what bursts have allocated.
+    pub(super) fn shrink(&mut self, now: Instant) {
+        self.prune();
+        self.topics.retain(|_, topic| {
+            let is_kept =
+                now - topic.used_at < IDLE_TIMEOUT || topic.queues().any(|key| self.is_active[key]);
+            if !is_kept {
+                topic.queues().for_each(|key| drop(self.queues.remove(key)));
+                self.by_name.remove(&topic.name);
+            }
+            is_kept
+        });
+        self.queues.iter_mut().for_each(|(_, queue)| queue.shrink());
     }
 }

@@ -1,29 +1,16 @@
-//! The limits on in-flight messages and bytes. That on bytes keeps a throttled producer from queueing more than it can send.
+//! The limit on in-flight bytes, which keeps a throttled producer from queueing more than it can send.
 //!
-//! A message that outlasts `message.timeout.ms` is resent, and becomes a duplicate if its request was already on the
-//! wire. Under a quota, a long queue makes nearly every batch time out that way. A broker announces throttling only
+//! Under a quota, the requests of a long queue time out, and a revoke can't take them back. A broker announces throttling only
 //! after the bytes were sent, so the window works like TCP's congestion window: it starts small, grows while it limits
 //! sending, and halves while the producer is throttled.
 
 use std::time::{Duration, Instant};
 
-/// The initial and min window size. Even a quota of 5 kB/s sends this much in half of the default `message.timeout.ms`.
+/// The initial and min window size. Even a quota of 5 kB/s sends this much in half of a request's timeout.
 const MIN_BYTES: usize = 64 << 10;
 
-/// The largest window: enough to fill librdkafka's batches, and little memory.
+/// The largest window: enough to fill the batches, and little memory.
 const MAX_BYTES: usize = 8 << 20;
-
-/// The max number of in-flight messages to a nearby broker. More would only fall out of the CPU's cache.
-const MAX_MESSAGES_NEARBY: usize = 10_000;
-
-/// The same for a distant broker, where it limits the rate: each partition's next batch waits for a round trip.
-///
-/// On a slow link, more messages only queue up, and are duplicated after a timeout or a revoke. So the limit rises only for
-/// messages without a timeout, and only to as many as were acknowledged in the last period.
-const MAX_MESSAGES_DISTANT: usize = 50_000;
-
-/// The round trip from which a broker counts as distant.
-const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(5);
 
 /// The interval between two time-based adjustments of the window.
 const ADJUST_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,50 +18,34 @@ const ADJUST_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(super) struct Window {
     bytes: usize,
-    max_messages: usize,
-    has_message_timeout: bool,
-    is_distant: bool,
     /// The max in-flight bytes of this period.
     peak_in_flight: usize,
     is_throttled: bool,
-    /// The messages that were acknowledged in this period.
-    acks: usize,
     period_start: Instant,
 }
 
 impl Window {
-    pub(super) fn new(has_message_timeout: bool, now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             bytes: MIN_BYTES,
-            max_messages: MAX_MESSAGES_NEARBY,
-            has_message_timeout,
-            is_distant: false,
             peak_in_flight: 0,
             is_throttled: false,
-            acks: 0,
             period_start: now,
         }
     }
 
-    /// Returns true if another message may be sent, whatever its size.
-    pub(super) fn admits(&self, in_flight: usize) -> bool {
-        in_flight < self.bytes
+    pub(super) fn is_throttled(&self) -> bool {
+        self.is_throttled
     }
 
-    /// Returns the max number of in-flight messages.
-    pub(super) fn max_messages(&self) -> usize {
-        self.max_messages
-    }
-
-    /// Sets the network's round trip to the nearest broker.
-    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
-        self.is_distant = round_trip >= DISTANT_ROUND_TRIP;
+    /// Returns the bytes that may still be sent.
+    pub(super) fn capacity(&self, in_flight: usize) -> usize {
+        self.bytes.saturating_sub(in_flight)
     }
 
     /// Grows the window by half of the acknowledged bytes. A broker allows a burst of about ten seconds' quota before
     /// it throttles, so about five seconds' worth are in flight when throttling begins.
     pub(super) fn acknowledged(&mut self, bytes: usize) {
-        self.acks += 1;
         if !self.is_throttled {
             self.resize(self.bytes.saturating_add(bytes.div_ceil(2)));
         }
@@ -87,20 +58,13 @@ impl Window {
         if now - self.period_start < ADJUST_INTERVAL {
             return;
         }
-        let is_stalled = self.acks == 0 && !self.admits(in_flight);
-        self.resize(match (is_throttled, is_stalled) {
-            (true, _) => self.bytes / 2,
-            // Messages to a missing topic or an offline partition must not block the others.
-            (false, true) => in_flight + MIN_BYTES,
-            // Shrink a window that was not fully used, since the quota was never tested at that size.
-            (false, false) => self.bytes.min(self.peak_in_flight.saturating_mul(2)),
-        });
-        self.max_messages = if self.is_distant && !self.has_message_timeout {
-            self.acks.clamp(MAX_MESSAGES_NEARBY, MAX_MESSAGES_DISTANT)
+        self.resize(if is_throttled {
+            self.bytes / 2
         } else {
-            MAX_MESSAGES_NEARBY
-        };
-        (self.peak_in_flight, self.acks, self.period_start) = (0, 0, now);
+            // Shrink a window that was not fully used, since the quota was never tested at that size.
+            self.bytes.min(self.peak_in_flight.saturating_mul(2))
+        });
+        (self.peak_in_flight, self.period_start) = (0, now);
     }
 
     fn resize(&mut self, bytes: usize) {
@@ -115,8 +79,8 @@ mod tests {
     /// Returns a window grown to its max size, and the start of its period.
     fn max_size_window() -> (Window, Instant) {
         let now = Instant::now();
-        let mut window = Window::new(true, now);
-        assert!(!window.admits(MIN_BYTES));
+        let mut window = Window::new(now);
+        assert_eq!(window.capacity(0), MIN_BYTES);
         for _ in 0..12 {
             window.update(window.bytes, false, now);
             window.acknowledged(window.bytes);
@@ -138,36 +102,6 @@ mod tests {
         assert_eq!(window.bytes, MIN_BYTES);
     }
 
-    /// Returns the limit after a period with this round trip and this many acknowledgements.
-    fn limit_after(window: &mut Window, round_trip_micros: u64, acks: usize) -> usize {
-        window.set_round_trip(Duration::from_micros(round_trip_micros));
-        (0..acks).for_each(|_| window.acknowledged(100));
-        window.update(0, false, window.period_start + ADJUST_INTERVAL);
-        window.max_messages()
-    }
-
-    #[test]
-    fn message_limit_follows_the_round_trip() {
-        let mut window = Window::new(false, Instant::now());
-        for (micros, limit) in [(0, 10_000), (5_000, 50_000), (4_900, 10_000)] {
-            assert_eq!(limit_after(&mut window, micros, 60_000), limit);
-        }
-    }
-
-    #[test]
-    fn slow_link_keeps_the_lower_limit() {
-        let mut window = Window::new(false, Instant::now());
-        for (acks, limit) in [(800, 10_000), (25_000, 25_000), (0, 10_000)] {
-            assert_eq!(limit_after(&mut window, 40_000, acks), limit);
-        }
-    }
-
-    #[test]
-    fn message_timeout_keeps_the_lower_limit() {
-        let mut window = Window::new(true, Instant::now());
-        assert_eq!(limit_after(&mut window, 40_000, 60_000), 10_000);
-    }
-
     #[test]
     fn unused_window_resets() {
         let (mut window, now) = max_size_window();
@@ -175,13 +109,5 @@ mod tests {
         assert_eq!(window.bytes, MAX_BYTES);
         window.update(0, false, now + ADJUST_INTERVAL * 2);
         assert_eq!(window.bytes, MIN_BYTES);
-    }
-
-    #[test]
-    fn stalled_messages_do_not_block_others() {
-        let now = Instant::now();
-        let mut window = Window::new(true, now);
-        window.update(1 << 20, false, now + ADJUST_INTERVAL);
-        assert!(window.admits(1 << 20));
     }
 }

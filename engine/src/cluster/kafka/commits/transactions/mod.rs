@@ -19,10 +19,12 @@
 //! - `speed`: transactions that take too long
 
 mod attempt;
+mod batches;
 mod in_doubt;
 mod overlap;
 mod produce;
 mod rejected_offsets;
+mod runs;
 mod speed;
 mod staged;
 mod steps;
@@ -37,6 +39,7 @@ use keyway_core::{
 };
 
 use self::attempt::TransactionPartition;
+use self::batches::Batches;
 use self::overlap::Overlap;
 use self::staged::StagedWrites;
 use super::{CommitWork, ReadBack, classify};
@@ -47,7 +50,7 @@ use crate::base::replies::Replies;
 use crate::base::runbook;
 use crate::cluster::commit_builder::CommitBuilder;
 use crate::cluster::jobs::commits::{KeepAliveJob, RejectedRecord, Transacted, TransactionJob};
-use crate::cluster::kafka::writer::{Batches, FailingTopics, Producers};
+use crate::cluster::kafka::writer::{FailingTopics, Producers};
 use crate::cluster::metadata::encoder::EncodedMetadata;
 use crate::cluster::owned::AssignmentId;
 use crate::kafka::{ClientError, CommitOffset, GroupClient, OutputEnds, StepError, TopicPartition};

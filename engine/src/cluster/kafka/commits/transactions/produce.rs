@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use keyway_core::{Carried, CommitAnswer, Staged};
 
+use super::batches::Batches;
+use super::runs::Runs;
 use super::staged::{StagedMessages, StagedWrites, topics_of};
 use super::{POLL_INTERVAL, Transactor};
 use crate::api::dead_letters::DeadLetters;
@@ -13,13 +15,13 @@ use crate::api::record::Message;
 use crate::base::panics::guarded;
 use crate::cluster::jobs::commits::RejectedRecord;
 use crate::cluster::jobs::writes::PREFETCH_DISTANCE;
-use crate::cluster::kafka::writer::{Batches, Messages, Producers};
+use crate::cluster::kafka::writer::{Messages, Producers};
 use crate::cluster::notify::send_error_text;
 use crate::cluster::staged::{dead_letter_record, reject_staged};
 use crate::kafka::{ClientError, DeliveryReport, DeniedWhat, NotWritten, PurgeScope};
 
 /// The number of records to produce between two polls for delivery reports.
-const RECORDS_PER_POLL: u64 = 1_000;
+const RECORDS_PER_POLL: usize = 1_000;
 
 /// The timeout of an ACL check. The broker can respond without contacting another one.
 const ACL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -97,55 +99,90 @@ impl Transactor {
         progress.deadline = Instant::now() + self.transaction_timeout * 2;
         let (origin, stamp) = (writes.origin().clone(), writes.stamp().clone());
         let mut records = Vec::from_iter(writes.records_mut()).into_iter();
-        while let Some((staged, dead_letters)) = records.next() {
-            let ahead = records.as_slice().get(PREFETCH_DISTANCE);
-            if let Some(Carried::Outputs(message)) = ahead.map(|(staged, _)| &staged.carried) {
-                message.prefetch_shared();
+        while !records.as_slice().is_empty() && progress.abort_error.is_none() {
+            // Without a producer, the first message fails.
+            drop(self.producers.poll_layouts(Instant::now()));
+            let next = std::iter::from_fn(|| {
+                let ahead = records.as_slice().get(2 * PREFETCH_DISTANCE);
+                if let Some(Carried::Outputs(message)) = ahead.map(|(staged, _)| &staged.carried) {
+                    message.prefetch_shared();
+                }
+                let (staged, dead_letters) = records.next()?;
+                Some(StagedMessages::of(
+                    staged,
+                    dead_letters,
+                    &origin,
+                    &self.shared,
+                ))
+            });
+            let chunk = Vec::from_iter(next.take(RECORDS_PER_POLL));
+            let mut runs = Runs::default();
+            for (position, record) in chunk.iter().enumerate() {
+                if let Some(Some(StagedMessages::Outputs(ahead, _))) =
+                    chunk.get(position + 2 * PREFETCH_DISTANCE)
+                {
+                    ahead.prefetch();
+                }
+                self.state.last_sequence += 1;
+                if let Some(record) = record.as_ref().filter(|_| progress.abort_error.is_none()) {
+                    self.produce_record(progress, record.messages(), stamp.as_deref(), &mut runs);
+                }
             }
-            self.state.last_sequence += 1;
-            let messages = StagedMessages::of(staged, dead_letters, &origin, &self.shared);
-            if let Some(messages) = messages {
-                messages.read(|messages| self.produce_record(progress, messages, stamp.as_deref()));
-            }
-            if progress.abort_error.is_some() {
-                break;
-            }
-            if self.state.last_sequence.is_multiple_of(RECORDS_PER_POLL) {
-                progress.poll_reports(&mut self.producers, &mut self.state.batches, Duration::ZERO);
-            }
+            self.flush_runs(progress, &mut runs);
+            progress.poll_reports(&mut self.producers, &mut self.state.batches, Duration::ZERO);
         }
+        drop(self.producers.poll_layouts(Instant::now()));
     }
 
-    /// Passes the messages of the record with the latest sequence number to librdkafka.
-    fn produce_record(
+    /// Passes the messages of the record with the latest sequence number to librdkafka, or adds them to `runs`.
+    fn produce_record<'m>(
         &mut self,
         progress: &mut ProduceProgress,
-        messages: Messages<'_>,
+        messages: Messages<'m>,
         stamp: Option<&[u8]>,
+        runs: &mut Runs<'m>,
     ) {
-        let (number, batches) = (self.state.last_sequence, &mut self.state.batches);
+        let number = self.state.last_sequence;
         for (index, (topic, bytes)) in messages.sizes().enumerate() {
-            if batches.is_at_limit(topic, bytes) {
-                progress.wait_for_reports(&mut self.producers, batches);
+            if self.state.batches.is_at_limit(topic, bytes) {
+                self.flush_runs(progress, runs);
+                progress.wait_for_reports(&mut self.producers, &mut self.state.batches);
             }
             if progress.abort_error.is_some() {
                 return;
             }
-            let producer = match self.producers.current() {
-                Ok(producer) => producer,
-                Err(error) => {
-                    progress.abort_error = Some(error);
-                    return;
+            let plain = messages.plain(index, stamp);
+            let produced = if plain.is_some_and(|it| runs.push(&it, number, &mut self.producers)) {
+                Ok(())
+            } else {
+                // Earlier messages of its partition go first.
+                self.flush_runs(progress, runs);
+                match self.producers.current() {
+                    Ok(producer) => {
+                        messages.produce(index, None, number, producer, stamp, &self.shared)
+                    }
+                    Err(error) => {
+                        progress.abort_error = Some(error);
+                        return;
+                    }
                 }
             };
-            match messages.produce(index, number, producer, stamp, &self.shared) {
+            match produced {
                 Ok(()) => {
                     progress.in_flight += 1;
                     progress.unacknowledged += 1;
-                    batches.add(topic, bytes);
+                    self.state.batches.add(topic, bytes);
                 }
-                Err(failure) => progress.record_failure(number, failure, batches),
+                Err(failure) => progress.record_failure(number, failure, &mut self.state.batches),
             }
+        }
+    }
+
+    fn flush_runs(&mut self, progress: &mut ProduceProgress, runs: &mut Runs<'_>) {
+        for (number, failure) in runs.flush(&mut self.producers) {
+            progress.in_flight -= 1;
+            progress.unacknowledged -= 1;
+            progress.record_failure(number, failure, &mut self.state.batches);
         }
     }
 
@@ -317,7 +354,7 @@ impl ProduceProgress {
     }
 
     pub(super) fn apply_reports(&mut self, reports: Vec<DeliveryReport>, batches: &mut Batches) {
-        for DeliveryReport { number, result } in reports {
+        for DeliveryReport { number, result, .. } in reports {
             // Ignores a late report from an earlier transaction.
             if number < self.first {
                 continue;

@@ -7,6 +7,7 @@ use keyway_core::{Carried, Staged};
 
 use crate::api::context::Shared;
 use crate::api::dead_letters::{DeadLetters, Origin};
+use crate::api::output::PackedOutputs;
 use crate::api::record::{Message, Record};
 use crate::cluster::causal_header::Stamp;
 use crate::cluster::kafka::writer::Messages;
@@ -135,7 +136,7 @@ pub(super) fn topics_of(
 
 /// The messages of one staged record.
 pub(super) enum StagedMessages<'s> {
-    Outputs(&'s Message),
+    Outputs(PackedOutputs, &'s Message),
     DeadLetter(Record, &'s DeadLetters, &'s Origin),
 }
 
@@ -152,17 +153,18 @@ impl<'s> StagedMessages<'s> {
             return dead_letters.map(|to| Self::DeadLetter(record, to, origin));
         }
         match &staged.carried {
-            Carried::Outputs(message) => Some(Self::Outputs(message)),
+            Carried::Outputs(message) => Some(Self::Outputs(
+                message.read_outputs(PackedOutputs::clone),
+                message,
+            )),
             _ => None,
         }
     }
 
-    pub(super) fn read<T>(&self, read: impl FnOnce(Messages<'_>) -> T) -> T {
+    pub(super) fn messages(&self) -> Messages<'_> {
         match self {
-            Self::Outputs(of) => of.read_outputs(|outputs| read(Messages::Outputs { outputs, of })),
-            Self::DeadLetter(record, to, origin) => {
-                read(Messages::DeadLetter { record, to, origin })
-            }
+            Self::Outputs(outputs, of) => Messages::Outputs { outputs, of },
+            Self::DeadLetter(record, to, origin) => Messages::DeadLetter { record, to, origin },
         }
     }
 }

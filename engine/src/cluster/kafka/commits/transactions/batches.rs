@@ -1,4 +1,4 @@
-//! Tracks in-flight messages, and shrinks batches after a broker rejects one.
+//! Tracks a transaction's in-flight messages, and shrinks batches after a broker rejects one.
 //!
 //! A broker returns one result per batch. If it rejects a batch without naming the bad messages, any of them may be
 //! valid. All are resent, and the topic's limit on in-flight bytes is halved. This bisection repeats until everything
@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
 
-use super::window::Window;
 use crate::base::runbook;
 use crate::kafka::{ClientError, NotWritten};
 
@@ -28,9 +27,7 @@ const BISECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The in-flight messages, and the limits on them.
 #[derive(Debug, Default)]
-pub(crate) struct Batches {
-    messages: usize,
-    bytes: usize,
+pub(super) struct Batches {
     topics: HashMap<Arc<str>, TopicInFlight>,
 }
 
@@ -58,22 +55,8 @@ struct ByteLimit {
 }
 
 impl Batches {
-    /// Returns true if more messages may be produced.
-    pub(super) fn has_capacity(&self, window: &Window) -> bool {
-        self.messages < window.max_messages() && window.admits(self.bytes)
-    }
-
-    pub(super) fn in_flight_bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Returns true if no message is in flight.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.messages == 0
-    }
-
     /// Returns true if a message of this size must wait for the delivery reports of others to the same topic.
-    pub(crate) fn is_at_limit(&self, topic: &str, bytes: usize) -> bool {
+    pub(super) fn is_at_limit(&self, topic: &str, bytes: usize) -> bool {
         let bytes = at_least_one(bytes);
         self.topics.get(topic).is_some_and(|in_flight| {
             in_flight.limit.as_ref().is_some_and(|limit| {
@@ -84,7 +67,7 @@ impl Batches {
     }
 
     /// Returns true while searching for the bad message of a rejected batch.
-    pub(crate) fn is_bisecting(&self) -> bool {
+    pub(super) fn is_bisecting(&self) -> bool {
         let mut searches = self
             .topics
             .values()
@@ -93,10 +76,8 @@ impl Batches {
     }
 
     /// Records that a message is in flight.
-    pub(crate) fn add(&mut self, topic: &str, bytes: usize) {
+    pub(super) fn add(&mut self, topic: &str, bytes: usize) {
         let bytes = at_least_one(bytes);
-        self.messages += 1;
-        self.bytes += bytes;
         if let Some(in_flight) = self.topics.get_mut(topic) {
             in_flight.messages += 1;
             in_flight.bytes += bytes;
@@ -110,26 +91,8 @@ impl Batches {
         self.topics.insert(topic.into(), in_flight);
     }
 
-    /// Records a message's delivery report. `is_accepted` is true if the broker accepted the message.
-    pub(crate) fn reported(&mut self, topic: &str, bytes: usize, is_accepted: bool) {
-        let bytes = at_least_one(bytes);
-        self.messages = self.messages.saturating_sub(1);
-        self.bytes = self.bytes.saturating_sub(bytes);
-        let Some(in_flight) = self.topics.get_mut(topic) else {
-            return;
-        };
-        in_flight.messages = in_flight.messages.saturating_sub(1);
-        in_flight.bytes = in_flight.bytes.saturating_sub(bytes);
-        if is_accepted {
-            in_flight.record_accepted(bytes);
-        }
-        if in_flight.messages == 0 {
-            self.remove_if_idle(topic);
-        }
-    }
-
-    /// Adjusts the limit after a delivery failure. Call this before [`Batches::reported`].
-    pub(crate) fn record_delivery_failure(&mut self, topic: &str, failure: &NotWritten) {
+    /// Adjusts the limit after a delivery failure.
+    pub(super) fn record_delivery_failure(&mut self, topic: &str, failure: &NotWritten) {
         if failure.is_batch_error() {
             self.rejected(topic, &failure.error);
         } else if failure.is_message_error() {
@@ -146,23 +109,19 @@ impl Batches {
     }
 
     /// Records that no message is in flight any more: each was reported or never will be.
-    pub(crate) fn clear_in_flight(&mut self, are_accepted: bool) {
-        (self.messages, self.bytes) = (0, 0);
+    pub(super) fn clear_in_flight(&mut self, are_accepted: bool) {
         self.topics.retain(|_, in_flight| {
             let bytes = std::mem::take(&mut in_flight.bytes);
             in_flight.messages = 0;
             if are_accepted {
                 in_flight.record_accepted(bytes);
             }
-            in_flight.end_draining_if_idle()
+            in_flight
+                .limit
+                .as_mut()
+                .map(|limit| limit.draining = false)
+                .is_some()
         });
-    }
-
-    fn remove_if_idle(&mut self, topic: &str) {
-        let in_flight = self.topics.get_mut(topic);
-        if in_flight.is_some_and(|in_flight| !in_flight.end_draining_if_idle()) {
-            self.topics.remove(topic);
-        }
     }
 
     /// Halves the topic's in-flight limit after a batch was rejected without the bad message being named.
@@ -213,14 +172,6 @@ fn at_least_one(bytes: usize) -> usize {
 }
 
 impl TopicInFlight {
-    /// Ends draining once all reports have arrived. Returns false if the topic's entry can be removed.
-    fn end_draining_if_idle(&mut self) -> bool {
-        if let (0, Some(limit)) = (self.messages, &mut self.limit) {
-            limit.draining = false;
-        }
-        self.messages > 0 || self.limit.is_some()
-    }
-
     fn record_accepted(&mut self, bytes: usize) {
         let Some(limit) = &mut self.limit else { return };
         limit.accepted = limit.accepted.saturating_add(bytes);
@@ -266,12 +217,6 @@ mod tests {
         batch
     }
 
-    fn report_messages(batches: &mut Batches, messages: usize, is_accepted: bool) {
-        for _ in 0..messages {
-            batches.reported("a", 1_000, is_accepted);
-        }
-    }
-
     fn too_large() -> ClientError {
         ClientError::message_too_large()
     }
@@ -286,8 +231,8 @@ mod tests {
             // Each message has its own delivery report, but the batch was rejected once.
             for _ in 0..sent {
                 batches.rejected("a", &too_large());
-                batches.reported("a", 1_000, false);
             }
+            batches.clear_in_flight(false);
         }
         assert_eq!(batch, [1_000, 500, 250, 125, 62, 31, 15, 7, 3, 1]);
         assert!(
@@ -301,9 +246,8 @@ mod tests {
         let mut batches = Batches::default();
         fill_to_limit(&mut batches);
         batches.rejected("a", &too_large());
-        report_messages(&mut batches, 999, true);
         assert!(batches.is_at_limit("a", 1));
-        report_messages(&mut batches, 1, true);
+        batches.clear_in_flight(true);
         assert_eq!(fill_to_limit(&mut batches), 500);
     }
 
@@ -314,14 +258,14 @@ mod tests {
             (ClientError::timed_out(), [500, 1_000, 1_000]),
         ] {
             let mut batches = Batches::default();
-            let sent = fill_to_limit(&mut batches);
+            fill_to_limit(&mut batches);
             batches.rejected("a", &error);
-            report_messages(&mut batches, sent, false);
+            batches.clear_in_flight(false);
             batches.end_bisection("a");
             let mut batch = Vec::new();
             for _ in expected_sizes {
                 let sent = fill_to_limit(&mut batches);
-                report_messages(&mut batches, sent, true);
+                batches.clear_in_flight(true);
                 batch.push(sent);
             }
             assert_eq!(batch, expected_sizes, "{error}");
@@ -349,8 +293,8 @@ mod tests {
                     if is_rejected {
                         batches.rejected("a", &ClientError::timed_out());
                     }
-                    batches.reported("a", bytes, !is_rejected);
                 }
+                batches.clear_in_flight(!is_rejected);
             }
         }
         false
@@ -370,8 +314,6 @@ mod tests {
     #[test]
     fn healthy_topics_leave_no_state() {
         let mut batches = Batches::default();
-        fill_to_limit(&mut batches);
-        report_messages(&mut batches, 1_000, true);
         fill_to_limit(&mut batches);
         batches.clear_in_flight(true);
         assert!(batches.topics.is_empty());
