@@ -111,8 +111,7 @@ pub struct Core<P, G = OpenGate> {
     draining: bool,
     /// See [`Config::chains_lanes`].
     chains_lanes: bool,
-    /// Set if outputs are pipelined.
-    pipelining: Option<Pipelining<P>>,
+    pipelining: Pipelining<P>,
     rider_refresh: RiderRefresh,
     /// Scratch buffer for the consecutive successes in a worker's report, reused to avoid allocations.
     success_buffer: Vec<TaskRef>,
@@ -169,7 +168,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             draining: false,
             chains_lanes: config.chains_lanes && is_transactional,
             pipelining: if is_transactional {
-                None
+                Pipelining::default()
             } else {
                 config.pipelining
             },

@@ -1,5 +1,4 @@
-//! Outputs: a record is complete when the broker has acknowledged them, and a lane sends one record's outputs at a
-//! time.
+//! Outputs: a record is complete when the broker has acknowledged them, here with lanes that wait for that.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -22,7 +21,7 @@ fn batches_of_a_lane() -> Config<u64> {
     batches(Shape::Pool { concurrency: 1 }, batch)
 }
 
-// The simulator checks the same behaviour with the mutant `OutputsNotAwaited`.
+// The simulator checks the same behaviour with the mutant `PipelinedCompletesEarly`.
 #[test]
 fn record_completes_on_output_ack() {
     for config in [pool(4), pinned(2)] {

@@ -50,6 +50,16 @@ pub enum Action<P> {
     StateLost(PartitionSlot, Offset, StateFault),
     /// Report that a record is skipped after its last attempt, or shed (with attempt 0). It precedes the record's commit.
     Skipped(TaskRef, P),
+    /// Report that a [staged](crate::Verdict::Staged) record or one with outputs is complete, outside transactions. It
+    /// precedes the record's commit. Only with [`Pipelining::reports_completions`](crate::Pipelining::reports_completions).
+    Completed {
+        /// The record.
+        at: TaskRef,
+        /// Its payload.
+        payload: P,
+        /// True if its handler has skipped it.
+        is_skipped: bool,
+    },
     /// Report that a record is on hold.
     OnHold {
         /// The record.

@@ -89,8 +89,6 @@ mutants! {
         NothingForgiven,
         /// A record's update is not applied to its partition's rider state.
         UpdateForgotten,
-        /// A record completes when its outputs are sent, before they are acknowledged.
-        OutputsNotAwaited,
         /// Outputs are sent although an earlier record of the lane must run again.
         OutputsBeforeEarlierOnes,
         /// Outputs that could not be sent are dropped, and their record counts as complete.
@@ -248,13 +246,15 @@ mutants! {
         PipelinedCompletesEarly,
         /// The acknowledged records behind a rejected one complete, and don't run again.
         SuccessorsNotRewound,
-        /// The records behind one whose outputs were sent again don't run again.
-        OvertakingIgnored,
-        /// A record that runs again behind such a one may expire or be superseded.
+        /// A record that runs again behind a rejected one may expire or be superseded.
         RerunShed,
+        /// A send never follows another, so the writer takes it that the core knows of its lane's rejections.
+        FollowsForgotten,
+        /// A lane that has to wait for its outputs continues.
+        WaitingLaneContinues,
         /// A record is skipped or dead-lettered while an earlier one of its lane waits for an acknowledgement.
         GiveUpPassesPipeline,
-        /// A success without outputs is final, although the write of an earlier record of its lane can still be rejected.
+        /// A success without outputs is final, although the dead letter of an earlier record of its lane can still be rejected.
         SuccessPassesWrite,
         /// A rolled-back record waits behind a later one of its lane that is on hold.
         RollbackBehindHold,

@@ -71,7 +71,8 @@ pub enum Verdict<P> {
     Done,
     /// The handler finished the record, and this update changes its partition's rider state.
     DoneWith(Update),
-    /// The handler finished the record, which is complete once its outputs are acknowledged.
+    /// Like [`Self::Staged`], but the lane waits: it starts nothing until its pipeline is empty. With transactions, the
+    /// outputs are kept out of them.
     Outputs {
         /// The payload with the outputs. It goes back to its lane if they can't be sent.
         payload: P,
@@ -81,11 +82,12 @@ pub enum Verdict<P> {
         /// counts them.
         bytes: u32,
     },
-    /// The handler finished the record, and its lane continues. It runs again if an earlier record of its lane does. Replaces
-    /// `Outputs` when commits are transactional.
+    /// The handler finished the record, and its lane continues. It is complete once its outputs, and those of its lane's
+    /// earlier records, are acknowledged. It runs again if an earlier record of its lane does.
     ///
-    /// Without transactions, 0 `bytes` mean a success without outputs. Report that instead of `Done` in a batch, behind any
-    /// result that [closes the lane](Self::closes_lane).
+    /// Without transactions, 0 `bytes` mean a success without outputs. Report that instead of `Done` or `Skipped` behind any
+    /// outputs of the lane that may be unacknowledged. Report it instead of `Done` in a batch, behind any result that
+    /// [closes the lane](Self::closes_lane).
     Staged {
         /// The payload with the outputs. It returns to its lane if they are rejected.
         payload: P,

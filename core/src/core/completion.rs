@@ -244,6 +244,14 @@ impl<P, G: Gate<P>> Core<P, G> {
             {
                 self.stage_success(Sending::new(at, payload, update, bytes));
             }
+            Verdict::Staged {
+                payload,
+                update,
+                bytes: 0,
+            } if !is_transactional && self.is_first_in_lane(&at) => {
+                let success = self.success_without_outputs(payload, update);
+                self.finish_pipelined(at, success);
+            }
             Verdict::DoneWith(update) if !is_transactional => self.apply_state_update(at, &update),
             _ => return Some(result),
         }

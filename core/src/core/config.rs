@@ -39,8 +39,8 @@ pub struct Config<P> {
     /// True if each record depends on the earlier ones of its lane, so that their rollback reruns it whatever its result.
     /// Workers must report every success as [`Verdict::Staged`](crate::Verdict::Staged). No effect without transactions.
     pub chains_lanes: bool,
-    /// Set to pipeline outputs. It has no effect with transactions, in which a lane never waits for its outputs.
-    pub pipelining: Option<Pipelining<P>>,
+    /// What the lanes' pipelines need to know. It has no effect with transactions.
+    pub pipelining: Pipelining<P>,
     /// Set to keep a failure ledger for each partition. It must not be combined with a merge.
     pub ledger: Option<LedgerSetup<P>>,
     /// Without it, every record is for the handler.
@@ -71,7 +71,7 @@ impl<P> Default for Config<P> {
             max_starts: None,
             first_transaction_bytes: None,
             chains_lanes: false,
-            pipelining: None,
+            pipelining: Pipelining::default(),
             ledger: None,
             filter: None,
             accessors: PayloadAccessors::empty(),
@@ -83,14 +83,26 @@ impl<P> Default for Config<P> {
     }
 }
 
-/// The settings of pipelined outputs. Workers must report every success and every skip as
-/// [`Verdict::Staged`](crate::Verdict::Staged), with 0 bytes if it has no outputs, so that it can be rewound.
+/// The settings of the lanes' pipelines. A skip that may be rewound is a [`Verdict::Staged`](crate::Verdict::Staged) whose
+/// payload has a mark.
 #[derive(Debug)]
 pub struct Pipelining<P> {
     /// Returns true if the handler has skipped the record.
     pub is_skipped: fn(&P) -> bool,
     /// Like `is_skipped`, and removes that mark.
     pub take_skipped: fn(&P) -> bool,
+    /// True to get [`Action::Completed`](crate::Action::Completed).
+    pub reports_completions: bool,
+}
+
+impl<P> Default for Pipelining<P> {
+    fn default() -> Self {
+        Self {
+            is_skipped: |_| false,
+            take_skipped: |_| false,
+            reports_completions: false,
+        }
+    }
 }
 
 impl<P> Clone for Pipelining<P> {

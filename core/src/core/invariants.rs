@@ -210,7 +210,7 @@ fn check_lane<P>(lane: &Lane<P>) {
         "an unused lane is not removed"
     );
     assert_eq!(
-        lane.pipeline().is_some_and(|pipeline| pipeline.has_sends()),
+        lane.pipeline.has_sends(),
         lane.pipelined() > 0,
         "a pipeline awaits a response"
     );
@@ -236,11 +236,7 @@ impl Recount {
             self.at_workers += (lane.in_flight - lane.writes) as usize;
             self.writes += lane.writes as usize;
         }
-        if lane
-            .pipeline()
-            .and_then(|pipeline| pipeline.first())
-            .is_some_and(|at| partition.phase != Phase::Vacant && at.epoch == partition.epoch)
-        {
+        if lane.pipeline.first().is_some() {
             self.writes += lane.pipelined();
         }
         let waiting = lane.waiting.iter().chain(&lane.returned);

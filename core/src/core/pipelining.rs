@@ -1,12 +1,9 @@
-//! Pipelined outputs: a lane continues when its handler returns, and its records complete through its
+//! Outputs outside transactions: a lane continues when its handler returns, and its records complete through its
 //! [pipeline](crate::state::lanes::pipeline).
 //!
 //! Unlike a record that is staged for a transaction, such a record is incomplete for the tracker, the rider's state and
 //! the gate until the broker has acknowledged its outputs, and those of the earlier records of its lane.
 
-use std::collections::VecDeque;
-
-use keyway_offsets::Offset;
 use keyway_rider::Update;
 
 use super::Core;
@@ -15,120 +12,124 @@ use crate::base::{
     Action, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Sending, TaskRef, Timestamp,
     Verdict, mutated,
 };
-use crate::state::lanes::pipeline::Stage;
-use crate::state::lanes::{Blocker, LaneState};
+use crate::state::lanes::pipeline::{Stage, Stored, Success};
+use crate::state::lanes::{Blocker, LaneState, Shed};
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Sends the outputs of a record whose handler has returned, if it has any, and lets its lane continue.
-    pub(super) fn add_to_pipeline(
-        &mut self,
-        mut sending: Sending<P>,
-        is_skipped: bool,
-        now: Timestamp,
-    ) {
-        let (at, has_outputs) = (sending.at, sending.bytes > 0);
-        if has_outputs {
-            sending.follows = self.lanes.get(at.lane).pipelined() > 0;
-            self.outputs.add(sending.bytes);
-            self.write_handler().begin_pipelined(at, Stage::Sending);
-            self.actions.push_back(Action::Send(sending));
-        } else if self.lanes.get(at.lane).pipelined() > 0 {
-            let Sending {
-                payload, update, ..
-            } = sending;
-            self.write_handler().begin_pipelined(
-                at,
-                Stage::Done {
-                    payload,
-                    update,
-                    is_skipped,
-                    has_outputs,
-                },
-            );
-        } else {
-            self.finish_pipelined(at, sending.update, is_skipped);
-            return self.complete(&[at], now);
-        }
+    /// Sends the outputs of a record whose handler has returned, and lets its lane continue.
+    #[inline]
+    pub(super) fn send_in_pipeline(&mut self, mut sending: Sending<P>) {
+        let at = sending.at;
+        sending.follows =
+            self.lanes.get(at.lane).pipeline.has_sends() && !mutated(Mutant::FollowsForgotten);
+        self.write_handler()
+            .begin_pipelined_send(&at, sending.bytes);
+        self.actions.push_back(Action::Send(sending));
+        let partition = &mut self.partitions[at.slot.index()];
+        self.routes[partition.route.index()].has_pipelines = true;
         if mutated(Mutant::PipelinedCompletesEarly) {
-            self.partitions[at.slot.index()].tracker.complete(at.offset);
+            partition.tracker.complete(at.offset);
+        }
+    }
+
+    #[inline]
+    pub(super) fn success_without_outputs(&self, payload: P, update: Option<Update>) -> Success<P> {
+        Success {
+            is_skipped: (self.pipelining.take_skipped)(&payload),
+            payload,
+            update,
+            has_outputs: false,
+        }
+    }
+
+    /// Completes a record without outputs, or lets it wait for the earlier ones of its lane.
+    pub(super) fn complete_in_order(&mut self, at: TaskRef, success: Success<P>, now: Timestamp) {
+        if self.lanes.get(at.lane).pipelined() > 0 {
+            self.write_handler()
+                .begin_pipelined(at, Stage::Done(success));
+        } else {
+            self.finish_pipelined(at, success);
+            self.complete(&[at], now);
         }
     }
 
     /// Lets a record that is given up wait for the earlier ones of its lane.
     pub(super) fn give_up_in_order(&mut self, exhausted: Exhausted, at: TaskRef, payload: P) {
-        self.lanes.get_mut(at.lane).mark_failed(at.offset);
         self.write_handler()
             .begin_pipelined(at, Stage::GivenUp(payload, exhausted));
+        let lane = self.lanes.get_mut(at.lane);
+        lane.mark_failed(at.offset);
+        lane.pipeline.close();
     }
 
-    /// Returns the position of a record in its lane's pipeline.
+    /// Records an acknowledgement, and adds the records that it completes to `responses`.
     #[inline]
-    pub(super) fn position_in_pipeline(&self, at: &TaskRef) -> Option<usize> {
-        self.lanes.get(at.lane).pipeline()?.position_of(at.offset)
-    }
-
-    /// Records the response to the outputs at `position`, and adds the records that it completes to `responses`.
-    pub(super) fn respond_in_pipeline(
+    pub(super) fn acknowledge_in_pipeline(
         &mut self,
-        (at, position): (TaskRef, usize),
-        response: Stage<P>,
+        at: TaskRef,
+        success: Success<P>,
         responses: &mut Responses,
     ) {
-        let pipeline = self.lanes.get_mut(at.lane).pipeline_mut();
-        pipeline.respond(position, response);
+        let pipeline = &mut self.lanes.get_mut(at.lane).pipeline;
         if !std::mem::replace(&mut pipeline.is_listed, true) {
             responses.pipelines.push(at.lane);
         }
-        let is_done = |stage: &Stage<P>| matches!(stage, Stage::Done { .. });
-        while let Some((
-            at,
-            Stage::Done {
-                update,
-                is_skipped,
-                has_outputs,
-                ..
-            },
-        )) = self.lanes.get_mut(at.lane).pipeline_mut().pop_if(is_done)
-        {
+        if !pipeline.pop_acknowledged(at.offset) {
+            return pipeline.respond(at, Stage::Done(success));
+        }
+        self.write_handler().end_pipelined(&at);
+        self.finish_pipelined(at, success);
+        responses.completed.push(at);
+        let is_over = |stage: &Stage<P>| matches!(stage, Stage::Done(_) | Stage::Filtered(_));
+        while let Some((at, stage)) = self.lanes.get_mut(at.lane).pipeline.pop_if(is_over) {
             self.write_handler().end_pipelined(&at);
-            if has_outputs {
-                self.stats.count_sent(&at);
+            match stage {
+                Stage::Done(success) => self.finish_pipelined(at, success),
+                Stage::Filtered(payload) => self.report_shed(at, payload, Shed::Filtered),
+                _ => debug_assert!(false, "the record is not over"),
             }
-            self.finish_pipelined(at, update, is_skipped);
             responses.completed.push(at);
         }
     }
 
-    /// Applies what a record's handler has returned, just before the record completes.
-    fn finish_pipelined(&mut self, at: TaskRef, update: Option<Update>, is_skipped: bool) {
-        if is_skipped {
+    /// Applies and reports what a record's handler has returned, just before the record completes.
+    #[inline]
+    pub(super) fn finish_pipelined(&mut self, at: TaskRef, success: Success<P>) {
+        if success.has_outputs {
+            self.stats.count_sent(&at);
+        }
+        if success.is_skipped {
             self.stats.count_skipped(&at);
         }
-        if let Some(update) = &update {
+        if let Some(update) = &success.update {
             self.apply_state_update(at, update);
         }
-        self.lanes
-            .get_mut(at.lane)
-            .pipeline_mut()
-            .record_completion();
+        self.lanes.get_mut(at.lane).pipeline.record_completion();
+        if self.pipelining.reports_completions {
+            self.actions.push_back(Action::Completed {
+                at,
+                payload: success.payload,
+                is_skipped: success.is_skipped,
+            });
+        }
     }
 
     /// Moves a lane on after responses: gives up the records that waited for that, rewinds it, or lets it continue.
     pub(super) fn advance_pipeline(&mut self, index: LaneIndex, now: Timestamp) {
         let lane = self.lanes.get_mut(index);
         let route = self.partitions[lane.slot.index()].route;
-        lane.pipeline_mut().is_listed = false;
+        lane.pipeline.is_listed = false;
         let mut needs_advance = lane.state == LaneState::Blocked(Blocker::Acks);
         let is_given_up = |stage: &Stage<P>| matches!(stage, Stage::GivenUp(..));
         while let Some((at, Stage::GivenUp(payload, exhausted))) =
-            self.lanes.get_mut(index).pipeline_mut().pop_if(is_given_up)
+            self.lanes.get_mut(index).pipeline.pop_if(is_given_up)
         {
             self.write_handler().end_pipelined(&at);
             self.lane_queue().unqueue(index);
             self.give_up_now(exhausted, at, payload, now);
             needs_advance = true;
         }
-        if let Some(rewound) = self.lanes.get_mut(index).pipeline_mut().take_rewound() {
+        if let Some(rewound) = self.lanes.get_mut(index).pipeline.take_rewound() {
             needs_advance |= self.rewind(index, rewound, now);
         }
         if needs_advance {
@@ -141,14 +142,9 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns records to their lane, or drops them if their assignment has ended. Only the first can have failed: the
     /// results of the others don't count. Returns true if the lane has changed.
-    fn rewind(
-        &mut self,
-        index: LaneIndex,
-        rewound: VecDeque<(TaskRef, Stage<P>)>,
-        now: Timestamp,
-    ) -> bool {
+    fn rewind(&mut self, index: LaneIndex, rewound: Stored<P>, now: Timestamp) -> bool {
         let mut has_begun = false;
-        for (at, stage) in rewound {
+        for (at, stage) in rewound.into_iter().flatten() {
             if !self.write_handler().end_pipelined(&at) {
                 continue;
             }
@@ -158,18 +154,22 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.failure_handler().reset_before_rewind(index);
             }
             match stage {
+                Stage::Rejected(_) if mutated(Mutant::FailedSendForgotten) => {
+                    self.complete(&[at], now);
+                }
                 Stage::Rejected(payload) if is_first => {
                     self.apply_handler_result(at, Verdict::failed(payload, None), None, None, now);
                 }
-                Stage::Done { .. } if mutated(Mutant::SuccessorsNotRewound) => {
+                Stage::Done(_) if mutated(Mutant::SuccessorsNotRewound) => {
                     self.complete(&[at], now);
                 }
-                Stage::Done { payload, .. } => self.rerun_success(at, payload, true, now),
+                Stage::Done(success) => self.rerun_success(at, success.payload, true, now),
                 Stage::Rejected(payload) | Stage::NotSent(payload) => {
                     self.rerun_success(at, payload, false, now);
                 }
-                Stage::GivenUp(payload, _) => self.rerun(at, payload, now),
-                Stage::Sending => debug_assert!(false, "a rewind waits for all responses"),
+                Stage::GivenUp(payload, _) | Stage::Filtered(payload) => {
+                    self.rerun(at, payload, now);
+                }
             }
         }
         has_begun
@@ -178,12 +178,10 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Discards the pipelines of an assignment that ends. Each blocks its lane until its last response, so that no old
     /// output is written after those of the next assignment.
     pub(super) fn discard_pipelines(&mut self, slot: PartitionSlot) {
-        if self.pipelining.is_some() {
-            self.lanes.for_each(|lane| {
-                if lane.slot == slot && lane.pipelined() > 0 {
-                    lane.pipeline_mut().rewind_from(Offset::ZERO);
-                }
-            });
-        }
+        self.lanes.for_each(|lane| {
+            if lane.slot == slot {
+                lane.pipeline.discard();
+            }
+        });
     }
 }

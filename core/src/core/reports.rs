@@ -41,14 +41,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         let mut all = done.iter().chain(finished.clone().map(|result| &result.at));
         let has_retries = || all.any(|at| !self.lanes.get(at.lane).failures.is_empty());
         let records = done.len() + finished.len();
-        let is_pipelined_skip = |result: &TaskResult<P>| match (&result.verdict, self.pipelining) {
-            (
-                Verdict::Staged {
-                    payload, bytes: 0, ..
-                },
-                Some(pipelining),
-            ) => (pipelining.is_skipped)(payload),
-            _ => false,
+        let is_pipelined_skip = |result: &TaskResult<P>| {
+            matches!(&result.verdict, Verdict::Staged { payload, bytes: 0, .. }
+                if (self.pipelining.is_skipped)(payload))
         };
         if !is_guarded
             && finished

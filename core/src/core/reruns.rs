@@ -14,9 +14,8 @@
 //!
 //! | mode | where a success waits |
 //! |---|---|
-//! | pipelined | in its [lane's pipeline](crate::state::lanes::pipeline) |
+//! | at least once | in its [lane's pipeline](crate::state::lanes::pipeline), or behind the [dead letters of its batch](crate::parts::batch_writes) |
 //! | transactional | among the [staged records](crate::steps::staging) |
-//! | plain | behind the [writes of its batch](crate::parts::batch_writes). Outside a batch, no record starts behind a write |
 
 use std::time::Duration;
 
@@ -46,7 +45,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let lane = self.lanes.get(at.lane);
         let has_failed = lane.failed_at().is_some_and(|failed| failed < at.offset);
         let runs_again = lane.has_returned_before(at.offset)
-            || lane.pipeline().is_some_and(|pipeline| pipeline.is_rewinding())
+            || lane.pipeline.is_rewinding()
             // During a revoke, failed records are left to the next owner instead of returning to their lane.
             || (has_failed && self.partitions[at.slot.index()].phase != Phase::Assigned);
         if !(has_failed || runs_again) || mutated(Mutant::OutputsBeforeEarlierOnes) {
@@ -57,12 +56,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         match ending {
             // Otherwise it can wait for the earlier record's dead letter.
             Ending::Success { has_outputs } => {
-                runs_again || has_outputs || !self.awaits_each_write()
+                runs_again || has_outputs || self.is_transactional() || self.has_pipelines(at)
             }
             // The handler has seen state that is now rolled back.
             Ending::Failure => self.chains_lanes,
             // Pipelined records complete in order.
-            Ending::GiveUp => passes_key_offset || self.pipelining.is_some(),
+            Ending::GiveUp => passes_key_offset || self.has_pipelines(at),
             // A hold stops the whole lane, and only its first record can be released.
             Ending::Hold => {
                 (runs_again && !lane.is_on_hold()) || self.must_rerun(at, Ending::GiveUp)
@@ -71,44 +70,45 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Returns true in plain mode, where a lane starts nothing while it has a write in flight.
-    fn awaits_each_write(&self) -> bool {
-        self.pipelining.is_none() && !self.is_transactional()
+    fn has_pipelines(&self, at: &TaskRef) -> bool {
+        self.routes[self.partitions[at.slot.index()].route.index()].has_pipelines
+    }
+
+    /// Returns true if no earlier record of the lane has a write in flight, or has failed.
+    #[inline]
+    pub(super) fn is_first_in_lane(&self, at: &TaskRef) -> bool {
+        let lane = self.lanes.get(at.lane);
+        lane.pipelined() == 0 && !lane.is_closed() && lane.returned.is_empty()
     }
 
     /// Applies a success that has kept its payload. Without outputs, it has 0 bytes.
     #[inline]
     pub(super) fn apply_success(&mut self, success: Sending<P>, now: Timestamp) {
         let (at, has_outputs) = (success.at, success.bytes > 0);
-        let is_skipped = !has_outputs
-            && self
-                .pipelining
-                .is_some_and(|pipelining| (pipelining.take_skipped)(&success.payload));
         if self.must_rerun(&at, Ending::Success { has_outputs }) {
             self.discard_success(success, now);
-        } else if self.pipelining.is_some() {
-            self.add_to_pipeline(success, is_skipped, now);
         } else if self.is_transactional() {
             self.stage_success(success);
             self.after_staging(&[at], now);
         } else if has_outputs {
-            self.send_outputs(success, now);
+            self.send_in_pipeline(success);
         } else if self.batch_writes.precede(&at) && !mutated(Mutant::SuccessPassesWrite) {
             self.write_handler().begin_write(&at, WriteKind::Outputs);
             self.batch_writes.add_success(success);
         } else {
-            self.complete_or_stage(at, success.update, now);
+            let success = self.success_without_outputs(success.payload, success.update);
+            self.complete_in_order(at, success, now);
         }
     }
 
-    /// Records a write that later successes of the same batch must wait for.
+    /// Records a dead letter that later successes of the same batch must wait for.
     pub(super) fn track_batch_write(&mut self, at: &TaskRef) {
-        if self.has_same_lane_batches(at.slot) && self.awaits_each_write() {
+        if self.has_same_lane_batches(at.slot) {
             self.batch_writes.add_write(at);
         }
     }
 
-    /// Applies the successes of a batch whose earlier writes all have their responses.
+    /// Applies the successes of a batch whose earlier dead letters all have their responses.
     #[inline]
     pub(super) fn release_successes(&mut self, lane: LaneIndex, now: Timestamp) {
         while let Some(Sending {
@@ -141,7 +141,10 @@ impl<P, G: Gate<P>> Core<P, G> {
             .get_mut(success.at.lane)
             .mark_failed(success.at.offset);
         match success.bytes {
-            0 => self.rerun_success(success.at, success.payload, false, now),
+            0 => {
+                (self.pipelining.take_skipped)(&success.payload);
+                self.rerun_success(success.at, success.payload, false, now);
+            }
             _ => self.await_outputs(Sending {
                 held_back: true,
                 ..success

@@ -2,6 +2,7 @@
 
 use super::Core;
 use crate::base::{Arrival, Gate, LaneIndex, Mutant, RouteId, Task, TaskRef, Timestamp, mutated};
+use crate::state::lanes::pipeline::Stage;
 use crate::state::lanes::{LaneState, Shed};
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -55,14 +56,15 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         let has_shed = !skipped.is_empty() || !lanes.is_empty();
         for (Task { at, payload }, reason) in skipped {
-            match reason {
-                Shed::Expired { .. } => self.stats.count_expired(&at),
-                Shed::Superseded => self.stats.counters.superseded += 1,
-                Shed::Filtered => self.stats.count_filtered(&at),
-            }
             self.gate.started(at.slot, at.offset);
+            if reason == Shed::Filtered && self.lanes.get(at.lane).pipelined() > 0 {
+                self.write_handler()
+                    .begin_pipelined(at, Stage::Filtered(payload));
+                continue;
+            }
+            self.report_shed(at, payload, reason);
             if !mutated(Mutant::ShedNotCompleted) {
-                self.skip_record(TaskRef { attempt: 0, ..at }, payload, now);
+                self.complete_or_stage(TaskRef { attempt: 0, ..at }, None, now);
             }
         }
         lanes.sort_unstable();
@@ -79,5 +81,15 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.release_unblocked(now);
         }
         has_shed
+    }
+
+    /// Counts and reports a record that is about to complete without a call.
+    pub(super) fn report_shed(&mut self, at: TaskRef, payload: P, reason: Shed) {
+        match reason {
+            Shed::Expired { .. } => self.stats.count_expired(&at),
+            Shed::Superseded => self.stats.counters.superseded += 1,
+            Shed::Filtered => self.stats.count_filtered(&at),
+        }
+        self.report_skipped(TaskRef { attempt: 0, ..at }, payload);
     }
 }

@@ -1,14 +1,12 @@
 //! Outputs and dead letters: requests their writes, and applies the broker's responses.
 
-use keyway_rider::Update;
-
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
     Action, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Task, TaskRef, Timestamp,
     Verdict, WriteKind, mutated,
 };
-use crate::state::lanes::pipeline::Stage;
+use crate::state::lanes::pipeline::{Stage, Success};
 use crate::state::lanes::{Awaits, Waiting};
 
 /// What remains to be done after the broker's responses of one event. Thousands arrive together, so each partition is
@@ -16,88 +14,54 @@ use crate::state::lanes::{Awaits, Waiting};
 #[derive(Default)]
 pub(super) struct Responses {
     pub(super) completed: Vec<TaskRef>,
-    /// The lanes that no longer wait for a response.
-    unblocked: Vec<LaneIndex>,
     /// The lanes whose pipelines have got a response.
     pub(super) pipelines: Vec<LaneIndex>,
     routes: Vec<RouteId>,
 }
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Sends a record's outputs. Its lane waits until they are acknowledged.
+    /// Sends a record's outputs. Its lane waits for the response.
     pub(super) fn send_outputs(&mut self, mut sending: Sending<P>, now: Timestamp) {
         let at = sending.at;
-        sending.held_back = self.must_rerun(&at, Ending::Success { has_outputs: true });
-        if mutated(Mutant::OutputsNotAwaited) {
-            self.actions.push_back(Action::Send(sending));
-            self.complete(&[at], now);
-            return;
+        if self.is_transactional() {
+            sending.held_back = self.must_rerun(&at, Ending::Success { has_outputs: true });
+            return self.await_outputs(sending);
         }
-        self.await_outputs(sending);
+        self.apply_success(sending, now);
+        let lane = self.lanes.get_mut(at.lane);
+        lane.close();
+        if !mutated(Mutant::WaitingLaneContinues) {
+            lane.pipeline.close();
+        }
     }
 
-    /// Emits the send action, and blocks the record's lane until the response.
-    pub(super) fn await_outputs(&mut self, mut sending: Sending<P>) {
-        sending.follows = self.lanes.get(sending.at.lane).writes > 0;
+    /// Passes outputs that are not to be written to the engine, and blocks the record's lane until the response.
+    pub(super) fn await_outputs(&mut self, sending: Sending<P>) {
         self.write_handler().begin_send(&sending.at, sending.bytes);
-        self.track_batch_write(&sending.at);
         self.actions.push_back(Action::Send(sending));
     }
 
-    /// Event: the broker has acknowledged all outputs of these records, which makes them complete.
+    /// Returns false for a send of [`Self::await_outputs`].
+    fn is_in_pipeline(&self, sending: &Sending<P>) -> bool {
+        !sending.held_back && !self.is_transactional()
+    }
+
+    /// Event: the broker has acknowledged all outputs of these records. Each is complete once the earlier ones of its lane are.
     pub fn outputs_written(&mut self, acks: impl IntoIterator<Item = Sending<P>>, now: Timestamp) {
         let mut responses = Responses::default();
         for sending in acks {
-            let Sending {
-                at,
-                payload,
-                update,
-                bytes,
-                ..
-            } = sending;
-            let Some(position) = self.position_in_pipeline(&at) else {
-                self.acknowledge(at, update, bytes, &mut responses, now);
-                continue;
+            debug_assert!(self.is_in_pipeline(&sending), "it was not to be written");
+            self.outputs.remove(sending.bytes);
+            self.add_route_of(&sending.at, &mut responses);
+            let success = Success {
+                payload: sending.payload,
+                update: sending.update,
+                is_skipped: false,
+                has_outputs: true,
             };
-            self.outputs.remove(bytes);
-            self.add_route_of(&at, &mut responses);
-            self.respond_in_pipeline(
-                (at, position),
-                Stage::Done {
-                    payload,
-                    update,
-                    is_skipped: false,
-                    has_outputs: true,
-                },
-                &mut responses,
-            );
+            self.acknowledge_in_pipeline(sending.at, success, &mut responses);
         }
         self.after_responses(responses, now);
-    }
-
-    pub(super) fn acknowledge(
-        &mut self,
-        at: TaskRef,
-        update: Option<Update>,
-        bytes: u32,
-        responses: &mut Responses,
-        now: Timestamp,
-    ) {
-        if mutated(Mutant::OutputsNotAwaited) {
-            return;
-        }
-        if self.write_handler().end_send(&at, bytes) {
-            self.stats.count_sent(&at);
-            if let Some(update) = &update {
-                self.apply_state_update(at, update);
-            }
-            responses.completed.push(at);
-        }
-        self.release_successes(at.lane, now);
-        if self.lanes.get(at.lane).in_flight == 0 {
-            responses.unblocked.push(at.lane);
-        }
-        self.add_route_of(&at, responses);
     }
 
     fn add_route_of(&self, at: &TaskRef, responses: &mut Responses) {
@@ -107,17 +71,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    pub(super) fn after_responses(&mut self, mut responses: Responses, now: Timestamp) {
+    fn after_responses(&mut self, mut responses: Responses, now: Timestamp) {
         responses.completed.sort_by_key(|at| at.slot);
         for records in responses
             .completed
             .chunk_by(|one, next| one.slot == next.slot)
         {
             self.complete(records, now);
-        }
-        for index in responses.unblocked {
-            let route = self.partitions[self.lanes.get(index).slot.index()].route;
-            self.advance_lane(route, index, now);
         }
         for index in responses.pipelines {
             self.advance_pipeline(index, now);
@@ -129,26 +89,18 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Event: outputs of this record could not be sent. That counts as a failed attempt.
     pub fn outputs_failed(&mut self, sending: Sending<P>, now: Timestamp) {
+        let is_in_pipeline = self.is_in_pipeline(&sending);
         let Sending {
             at, payload, bytes, ..
         } = sending;
-        if mutated(Mutant::OutputsNotAwaited) {
-            return;
+        if self.is_result_current(&at) {
+            self.stats.counters.sends_failed += 1;
         }
-        if let Some(position) = self.position_in_pipeline(&at) {
-            if self.is_result_current(&at) {
-                self.stats.counters.sends_failed += 1;
-            }
-            return self.fail_in_pipeline((at, position), bytes, Stage::Rejected(payload), now);
+        if is_in_pipeline {
+            return self.fail_in_pipeline(at, bytes, Stage::Rejected(payload), now);
         }
         if self.write_handler().end_send(&at, bytes) {
-            self.stats.counters.sends_failed += 1;
-            if mutated(Mutant::FailedSendForgotten) {
-                self.complete(&[at], now);
-            } else {
-                let verdict = Verdict::failed(payload, None);
-                self.apply_handler_result(at, verdict, None, None, now);
-            }
+            self.apply_handler_result(at, Verdict::failed(payload, None), None, None, now);
         }
         self.after_write(&at, now);
     }
@@ -156,11 +108,12 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Event: outputs of this record were not sent, since an earlier record of its lane has to run again. This record
     /// reruns after the earlier one, without using an attempt, because nothing is wrong with it.
     pub fn outputs_not_sent(&mut self, sending: Sending<P>, now: Timestamp) {
+        let is_in_pipeline = self.is_in_pipeline(&sending);
         let Sending {
             at, payload, bytes, ..
         } = sending;
-        if let Some(position) = self.position_in_pipeline(&at) {
-            return self.fail_in_pipeline((at, position), bytes, Stage::NotSent(payload), now);
+        if is_in_pipeline {
+            return self.fail_in_pipeline(at, bytes, Stage::NotSent(payload), now);
         }
         if self.write_handler().end_send(&at, bytes) && !self.drop_if_discarded(&at, false, now) {
             self.rerun_success(at, payload, false, now);
@@ -172,24 +125,15 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Their lanes stop running ahead, so that a partition without a leader stalls no other.
     pub fn outputs_backlogged(&mut self, records: &[TaskRef]) {
         for at in records {
-            if self.position_in_pipeline(at).is_some() {
-                self.lanes.get_mut(at.lane).pipeline_mut().close_window();
-            }
+            self.lanes.get_mut(at.lane).pipeline.restart_slow_start();
         }
     }
 
-    fn fail_in_pipeline(
-        &mut self,
-        record: (TaskRef, usize),
-        bytes: u32,
-        response: Stage<P>,
-        now: Timestamp,
-    ) {
-        let mut responses = Responses::default();
+    fn fail_in_pipeline(&mut self, at: TaskRef, bytes: u32, response: Stage<P>, now: Timestamp) {
         self.outputs.remove(bytes);
-        self.add_route_of(&record.0, &mut responses);
-        self.respond_in_pipeline(record, response, &mut responses);
-        self.after_responses(responses, now);
+        self.lanes.get_mut(at.lane).pipeline.respond(at, response);
+        self.advance_pipeline(at.lane, now);
+        self.dispatch_and_plan_commit(self.partitions[at.slot.index()].route, now);
     }
 
     /// Writes a dead letter and blocks the record's lane meanwhile. If that would exceed the rate limit

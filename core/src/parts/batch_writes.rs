@@ -1,4 +1,5 @@
-//! The unacknowledged writes of batches that have several records of a lane, and the successes that wait behind them.
+//! The unacknowledged dead letters of batches that have several records of a lane, and the successes that wait behind them.
+//! On a route with outputs, those successes run again instead.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use keyway_offsets::Offset;
 
 use crate::base::{LaneIndex, Sending, TaskRef};
 
-/// `None` stands for a write. Responses come in any order, since outputs and dead letters go to different topics.
+/// `None` stands for a dead letter. Responses come in any order, since dead letters go to different partitions.
 #[derive(Debug)]
 pub(crate) struct BatchWrites<P>(BTreeMap<(LaneIndex, Offset), Option<Sending<P>>>);
 

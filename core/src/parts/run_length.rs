@@ -1,6 +1,6 @@
 //! How many records of one lane are worth dispatching together.
 //!
-//! Outputs that are not pipelined close their lane, and the worker returns the records behind them. So a lane gets as
+//! Outputs for which a key waits close their lane, and the worker returns the records behind them. So a lane gets as
 //! many records at a time as there are, on average, between two with outputs.
 
 /// Both counts are halved at this many calls, so that the mean follows the recent ones.

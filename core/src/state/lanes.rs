@@ -106,9 +106,9 @@ pub(crate) struct Lane<P> {
     pub(crate) state: LaneState,
     pub(crate) waiting: VecDeque<Waiting<P>>,
     pub(crate) returned: Vec<Waiting<P>>,
-    /// Records at a worker, and those whose outputs or dead letter are being written.
+    /// Records at a worker, and those with a write in flight that are not in the pipeline.
     pub(crate) in_flight: u32,
-    /// How many of the `in_flight` records have outputs or a dead letter being written.
+    /// How many of the `in_flight` records have a write in flight: a dead letter, or outputs that the engine drops.
     pub(crate) writes: u32,
     /// The first offset of the records dispatched together, or the offset being written. For status reports.
     pub(crate) first_in_flight: Offset,
@@ -129,8 +129,7 @@ pub(crate) struct Lane<P> {
     pub(crate) pushbacks: Option<Box<Pushbacks>>,
     /// Set from the failure that has split the lane's batch until the lane joins a batch of new records.
     pub(crate) split: Option<Split>,
-    /// Set once this entry of the table has had pipelined outputs.
-    pipeline: Option<Box<Pipeline<P>>>,
+    pub(crate) pipeline: Pipeline<P>,
     /// The arrival sequence number of the lane's newest record, counted over all records that the member has received.
     pub(crate) last_arrival: u64,
 }
@@ -141,27 +140,16 @@ impl<P> Lane<P> {
         self.waiting.is_empty() && self.returned.is_empty()
     }
 
-    #[inline]
-    pub(crate) fn pipeline(&self) -> Option<&Pipeline<P>> {
-        self.pipeline.as_deref()
-    }
-
-    #[inline]
-    pub(crate) fn pipeline_mut(&mut self) -> &mut Pipeline<P> {
-        self.pipeline.get_or_insert_default()
-    }
-
     /// Returns the number of records in the pipeline.
     #[inline]
     pub(crate) fn pipelined(&self) -> usize {
-        self.pipeline().map_or(0, Pipeline::len)
+        self.pipeline.len()
     }
 
     /// Returns true if no record may start before the pipeline gets responses.
     #[inline]
     pub(crate) fn is_pipeline_full(&self) -> bool {
-        self.pipeline()
-            .is_some_and(|pipeline| pipeline.is_full(self.in_flight))
+        self.pipeline.is_full(self.in_flight)
     }
 
     /// Lets the lane's split records join a batch of any size.

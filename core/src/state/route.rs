@@ -43,6 +43,8 @@ pub(crate) struct Route<P> {
     pub(crate) config: RouteSettings,
     pub(crate) service: ServiceTime,
     pub(crate) run_length: RunLength,
+    /// True once one of its lanes has had outputs in its pipeline.
+    pub(crate) has_pipelines: bool,
     pub(crate) resilience: Resilience,
     pub(crate) tenants: Option<Box<TenantNames<P>>>,
     pub(crate) shedding: Shedding<P>,
@@ -91,6 +93,7 @@ impl<P> Route<P> {
             config,
             service: ServiceTime::unknown(),
             run_length: RunLength::default(),
+            has_pipelines: false,
             tenants,
             hooks,
             workers: (0..count).map(|_| Worker::new()).collect(),

@@ -7,7 +7,7 @@ use crate::base::{Mutant, TaskRef, Timestamp, WaitReason, mutated};
 use crate::parts::flow_control::rate_limit::{RateLimitDecision, RateLimiter};
 use crate::parts::flow_control::start_limit::StartLimit;
 use crate::parts::stats::Stats;
-use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, UNSPLIT, Waiting};
+use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, Shed, UNSPLIT, Waiting};
 use crate::state::partition::Partition;
 use crate::state::route::Route;
 
@@ -119,7 +119,9 @@ pub(crate) fn blocker<P>(
             .shedding
             .blocker(lane, &route.hooks, limits.stats, now)
     {
-        let passes_pipeline = matches!(blocker, Blocker::Shed(_)) && lane.pipelined() > 0;
+        // A filtered record joins the pipeline instead, or each would cost its key a round trip.
+        let passes_pipeline = lane.pipelined() > 0
+            && matches!(blocker, Blocker::Shed(reason) if reason != Shed::Filtered);
         return Some(if passes_pipeline {
             Blocker::Acks
         } else {

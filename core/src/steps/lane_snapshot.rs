@@ -376,12 +376,8 @@ impl<P> LaneScanner<'_, P> {
 
     /// Returns the lane's lowest offset, ignoring records at a pinned worker, which `scan_workers` covers.
     fn lowest_offset(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<Offset> {
-        if let Some(first) = lane
-            .pipeline()
-            .and_then(|pipeline| pipeline.first())
-            .filter(|at| at.epoch == partition.epoch)
-        {
-            return Some(first.offset);
+        if let Some(first) = lane.pipeline.first() {
+            return Some(first);
         }
         let shape = self.routes[partition.route.index()].config.shape;
         let is_in_pool = lane.in_flight > 0 && matches!(shape, Shape::Pool { .. });

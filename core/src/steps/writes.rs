@@ -1,8 +1,8 @@
 //! The second step of a completion: the handler has returned, and the record waits for the broker to acknowledge its
 //! outputs or dead letter.
 //!
-//! While the record waits, no worker is occupied, and the record counts against the buffer limits like any other. Its lane
-//! is blocked, unless outputs are pipelined.
+//! While the record waits, no worker is occupied, and the record counts against the buffer limits like any other. Outputs
+//! wait in their lane's pipeline. Any other write blocks the lane.
 //!
 //! A rejected output is a failed attempt, so that one retry policy decides what becomes of every record.
 
@@ -38,10 +38,18 @@ impl<P> WriteHandler<'_, P> {
         self.count_begun(at, kind);
     }
 
-    /// Appends a record to its lane's pipeline, where it counts as a write in flight.
+    /// Appends a record with outputs of this many bytes to its lane's pipeline.
+    #[inline]
+    pub(crate) fn begin_pipelined_send(&mut self, at: &TaskRef, bytes: u32) {
+        self.lanes.get_mut(at.lane).pipeline.push_send(at.offset);
+        self.outputs.add(bytes);
+        self.count_begun(at, WriteKind::Outputs);
+    }
+
+    /// Appends a record without outputs to its lane's pipeline, where it counts as a write in flight.
     #[inline]
     pub(crate) fn begin_pipelined(&mut self, at: TaskRef, stage: Stage<P>) {
-        self.lanes.get_mut(at.lane).pipeline_mut().push(at, stage);
+        self.lanes.get_mut(at.lane).pipeline.push(at, stage);
         self.count_begun(&at, WriteKind::Outputs);
     }
 

@@ -287,7 +287,9 @@ impl<G: Gate<u64>> Fixture<G> {
                 Action::KeepAlive(keep_alive) => self.keep_alive = Some(keep_alive),
                 Action::Crash(event) => self.crash_events.push(event),
                 // The simulator and the engine's tests cover these.
-                Action::BeginBarrier { .. } | Action::MergeTimedOut(_) => {}
+                Action::BeginBarrier { .. }
+                | Action::MergeTimedOut(_)
+                | Action::Completed { .. } => {}
                 Action::Pause(slot) => self.paused.push(slot),
                 Action::Resume(slot) => self.resumed.push(slot),
                 Action::Stop(cause) => self.stop = Some(cause),

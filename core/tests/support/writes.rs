@@ -1,6 +1,6 @@
 //! Helpers for dead letters and outputs in flight, and for the broker's responses to them.
 
-use keyway_core::{Acknowledged, Gate, Sending, Verdict};
+use keyway_core::{Gate, Sending, Verdict};
 
 use super::Fixture;
 
@@ -66,17 +66,14 @@ impl<G: Gate<u64>> Fixture<G> {
 
     /// Acknowledges the outputs of a record of slot 0.
     pub(crate) fn ack_outputs(&mut self, offset: i64) {
-        self.ack_pipelined(&[offset], false);
+        self.ack_pipelined(&[offset]);
     }
 
     /// Acknowledges pipelined outputs of records of slot 0 together.
-    pub(crate) fn ack_pipelined(&mut self, offsets: &[i64], is_overtaken: bool) {
+    pub(crate) fn ack_pipelined(&mut self, offsets: &[i64]) {
         let acks: Vec<_> = offsets
             .iter()
-            .map(|offset| Acknowledged {
-                sending: self.take_sending(*offset),
-                is_overtaken,
-            })
+            .map(|offset| self.take_sending(*offset))
             .collect();
         self.with(|core, now| core.outputs_written(acks, now));
     }

@@ -16,7 +16,7 @@ use self::fence::Fences;
 pub use self::record_id::RecordId;
 use crate::api::hooks::SeekEpochs;
 use crate::api::lineage::LineageWriter;
-use crate::api::output::OutputTopics;
+use crate::api::output::{AcknowledgedTopics, OutputTopics};
 use crate::api::pruned_ranges::PrunedRanges;
 use crate::api::seen_cancellations::SeenCancellations;
 use crate::api::topic_ids::TopicIdHistory;
@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     stages_outputs: bool,
     /// True if done records are staged until their transaction even when they have no outputs.
     stages_done_records: bool,
-    pipelines_outputs: bool,
+    acknowledged_topics: AcknowledgedTopics,
     output_topics: OutputTopics,
     log_limiter: LogLimiter,
     cancellations: Box<Notify>,
@@ -74,7 +74,7 @@ impl Shared {
             tracer: None,
             stages_outputs: false,
             stages_done_records: false,
-            pipelines_outputs: false,
+            acknowledged_topics: AcknowledgedTopics::default(),
             output_topics: OutputTopics::default(),
             log_limiter: LogLimiter::default(),
             cancellations: Box::default(),
@@ -137,7 +137,7 @@ impl Shared {
         self.tracer.as_ref()
     }
 
-    /// Sets whether outputs are staged for a transaction. If so, the next record of a key does not wait for them.
+    /// Sets whether outputs are staged for a transaction.
     pub(crate) fn staging_outputs(self, stages_outputs: bool) -> Self {
         Self {
             stages_outputs,
@@ -157,16 +157,8 @@ impl Shared {
         self.stages_done_records
     }
 
-    /// See [`Builder::pipeline_outputs`](crate::Builder::pipeline_outputs).
-    pub(crate) fn pipelining_outputs(self, pipelines_outputs: bool) -> Self {
-        Self {
-            pipelines_outputs,
-            ..self
-        }
-    }
-
-    pub(crate) fn pipelines_outputs(&self) -> bool {
-        self.pipelines_outputs
+    pub(crate) fn acknowledged_topics(&self) -> &AcknowledgedTopics {
+        &self.acknowledged_topics
     }
 
     /// Sets the checks on output topics. By default outputs may go to any topic.

@@ -34,9 +34,13 @@ pub trait Observer: Send + Sync + 'static {
         let _ = record;
     }
 
-    /// The record is done. If it has outputs, the broker has acknowledged them; in transactional mode they are written later,
-    /// with the transaction. Called before a commit covers the record and, unless outputs are pipelined, before the next
-    /// record of the lane starts.
+    /// The record is done: the broker has acknowledged its outputs, and those of the earlier records of its key. Called once,
+    /// and before a commit covers the record. A record that runs again because an earlier one's output was rejected is
+    /// [`started`](Self::started) again, without a call of this or of [`failed`](Self::failed) in between.
+    ///
+    /// On a route with outputs it comes from the engine's own thread, and later records of the key may have started. They
+    /// have not with a keyed handler, `expire_after` or state hooks. In transactional mode it is called when the handler
+    /// returns, and the outputs are written later.
     fn done(&self, record: &Record) {
         let _ = record;
     }

@@ -1,11 +1,13 @@
 //! Outputs: records that a handler returns to have them sent.
 
+mod acknowledged;
 mod packed;
 pub(crate) mod schema_ids;
 mod topics;
 
 use std::sync::Arc;
 
+pub(crate) use self::acknowledged::AcknowledgedTopics;
 pub(crate) use self::packed::{PackedOutput, PackedOutputs};
 use self::schema_ids::CopiedSchemaIds;
 pub(crate) use self::topics::OutputTopics;

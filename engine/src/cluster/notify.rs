@@ -15,6 +15,23 @@ pub(crate) fn send_error_text(failure: &NotWritten) -> String {
     format!("an output could not be sent to {failure}")
 }
 
+/// Notifies the observer that a record is done or skipped, and returns the record.
+pub(crate) fn notify_done(
+    observer: Option<&dyn Observer>,
+    at: &TaskRef,
+    payload: Message,
+    is_skipped: bool,
+    shared: &Arc<Shared>,
+) -> Message {
+    notify_observer(observer, at, payload, shared, |observer, record| {
+        if is_skipped {
+            observer.skipped(record);
+        } else {
+            observer.done(record);
+        }
+    })
+}
+
 /// Notifies the observer of a failed attempt, and attaches the error to the record.
 pub(crate) fn fail_attempt(
     sending: Sending<Message>,

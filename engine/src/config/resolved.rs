@@ -142,8 +142,6 @@ pub(crate) struct Settings {
     pub(crate) commit: CommitConfig,
     /// Set if commits are transactional.
     pub(crate) transactional_id: Option<TransactionalId>,
-    /// True if a lane continues while its outputs wait for their acknowledgement. Never with transactions.
-    pub(crate) pipelines_outputs: bool,
     /// True if a distant transaction may send its offsets beside its outputs.
     pub(crate) overlaps_offsets: bool,
     pub(crate) commit_timeout: Duration,
@@ -220,6 +218,16 @@ impl Settings {
         }
     }
 
+    /// Returns true if the route's keys wait for the acknowledgement of each record's outputs. Outside transactions, a state
+    /// can't be rewound, and a record that expires before its rerun would end its key on an old output.
+    pub(crate) fn awaits_outputs(&self, route: &RoutePlan) -> bool {
+        let can_not_rerun = route.needs.is_keyed
+            || route.overload.expiry.is_some()
+            || self.has_state_hooks()
+            || self.sequencing.is_some();
+        can_not_rerun && !self.commit.transactional && !route.needs.is_ordered_stream
+    }
+
     /// Returns true if any route writes dead letters.
     pub(crate) fn has_dead_letters(&self) -> bool {
         self.routes.iter().any(|route| route.dead_letters.is_some())
@@ -238,7 +246,6 @@ impl Settings {
             )
             .with_tracer(self.tracer.clone())
             .staging_outputs(self.commit.transactional)
-            .pipelining_outputs(self.pipelines_outputs)
             .staging_done_records(self.stages_done_records && self.commit.transactional)
             .with_output_topics(self.output_topics());
         Arc::new(shared)

@@ -107,7 +107,6 @@ impl Keyway {
             memory_budget: DEFAULT_MEMORY_BUDGET,
             partition_records: None,
             commit: None,
-            pipelines_outputs: false,
             overlaps_offsets: false,
             commit_timeout: Duration::from_secs(10),
             revoke_wait: None,
@@ -171,7 +170,7 @@ impl Keyway {
 /// | ordering and throughput | [`ordering`](Self::ordering), [`order_by`](Self::order_by), [`tenants`](Self::tenants), [`concurrency`](Self::concurrency), [`rate`](Self::rate), [`memory_budget`](Self::memory_budget) |
 /// | error handling | [`retry`](Self::retry), [`dead_letters`](Self::dead_letters), [`circuit`](Self::circuit), [`defer_keys`](Self::defer_keys), [`remember_failures`](Self::remember_failures) |
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |
-/// | at-least-once outputs | [`pipeline_outputs`](Self::pipeline_outputs), [`write_to`](Self::write_to) |
+/// | outputs to another cluster | [`write_to`](Self::write_to) |
 /// | state in the offset metadata | [`rider_state`](Self::rider_state), [`rider`](Self::rider) |
 /// | external state | [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs), [`external_offsets`](Self::external_offsets) |
 /// | observability | [`observer`](Self::observer), [`metric_label`](Self::metric_label), [`log_keys`](Self::log_keys), [`tracing`](Self::tracing), [`span`](Self::span) |
@@ -204,7 +203,6 @@ pub struct Builder {
     memory_budget: usize,
     partition_records: Option<usize>,
     commit: Option<CommitMode>,
-    pipelines_outputs: bool,
     overlaps_offsets: bool,
     commit_timeout: Duration,
     revoke_wait: Option<Duration>,

@@ -14,6 +14,7 @@ use crate::api::record::Message;
 use crate::cluster::Cluster;
 use crate::cluster::causal_header::Stamp;
 use crate::cluster::metadata::encoder::{MapEncoding, Trim};
+use crate::cluster::notify::notify_done;
 use crate::kafka::TopicPartition;
 
 /// Actions that are batched and executed after all others.
@@ -95,6 +96,19 @@ impl<C: Cluster> Member<C> {
                 }
                 Action::Skipped(at, payload) => {
                     handlers::report_skipped(&self.cx, &at, payload);
+                }
+                Action::Completed {
+                    at,
+                    payload,
+                    is_skipped,
+                } => {
+                    notify_done(
+                        self.cx.observer(),
+                        &at,
+                        payload,
+                        is_skipped,
+                        &self.cx.shared,
+                    );
                 }
                 Action::Send(sending) => self.send_outputs(sending, now),
                 Action::WriteDeadLetter(letter) => self.write_dead_letter(letter, now),

@@ -46,10 +46,16 @@ pub(super) fn core_config<C: Cluster>(
         first_transaction_bytes: (!cx.shared.clock().is_manual())
             .then_some(FIRST_TRANSACTION_BYTES),
         chains_lanes: settings.stages_done_records,
-        pipelining: settings.pipelines_outputs.then_some(Pipelining {
+        pipelining: Pipelining {
             is_skipped: Message::is_skipped,
             take_skipped: Message::take_skipped,
-        }),
+            // An ordered stream notifies the observer of each `Ack`.
+            reports_completions: cx.observer().is_some()
+                && !settings
+                    .routes
+                    .iter()
+                    .any(|route| route.needs.is_ordered_stream),
+        },
         ledger: settings.remembers_failures.then(|| LedgerSetup {
             // Not the lanes' seed, which the test kit's members share.
             process: RandomState::new().hash_one(()) as u32,

@@ -46,9 +46,8 @@ impl Waiting {
     pub(crate) fn remedy(&self, reason: WaitReason) -> &'static str {
         match reason {
             WaitReason::Writes if self.awaits_round_trips => {
-                "Each key waits a round trip to the broker for each record. It does not with `pipeline_outputs` \
-                 (--pipeline-outputs), or with transactions (--exactly-once). With a single nearby broker, the property \
-                 `linger.ms=0` shortens the wait."
+                "With a keyed handler, state hooks or `expire_after` (--expire-after), each key waits a round trip to the \
+                 broker for each record. It does not with transactions (--exactly-once)."
             }
             WaitReason::Writes if self.is_transaction_limited => {
                 "Transactions are at their size limit, a 32nd of the memory budget. With distant brokers, raise `memory_budget` \

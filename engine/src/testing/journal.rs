@@ -25,7 +25,8 @@ pub struct Attempt {
     pub number: u32,
     /// When the attempt began, on the test clock.
     pub began: Duration,
-    /// The attempt's outcome. `None` while it runs, and if a crash interrupted it.
+    /// The attempt's outcome. `None` while it runs or waits for outputs, if a crash interrupted it, and if its record runs
+    /// again because an earlier one of its key does.
     pub outcome: Option<AttemptOutcome>,
 }
 

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_causal::TopicId;
-use keyway_core::Timestamp;
+use keyway_core::{LaneIndex, Timestamp};
 use keyway_offsets::Offset;
 
 use self::commits::InFlightCommit;
@@ -103,6 +103,8 @@ pub(crate) struct MemoryCluster {
     /// The end offsets written by the current transaction.
     ends: OutputEnds,
     output_order: OutputOrder,
+    /// The lanes with a rejected output of which the core may not know yet. Their later outputs must not overtake it.
+    rejected_lanes: BTreeSet<LaneIndex>,
     writes_to_other_cluster: bool,
     subscription: Arc<Subscription>,
     start: StartAt,
@@ -139,6 +141,7 @@ impl MemoryCluster {
             held_restores: None,
             readers: BTreeMap::new(),
             ends: OutputEnds::new(),
+            rejected_lanes: BTreeSet::new(),
             output_order: OutputOrder::of(settings),
             writes_to_other_cluster: settings.output_cluster.is_some(),
             subscription: Arc::clone(&settings.subscription),
@@ -494,11 +497,9 @@ impl Cluster for MemoryCluster {
     }
 
     fn write(&mut self, jobs: Vec<Job>) {
-        // Lanes with a rejected output. Their later outputs must not overtake it.
-        let mut failed = BTreeSet::new();
         for job in jobs {
             let reply = match job {
-                Job::Outputs(job) => self.send(job, &mut failed),
+                Job::Outputs(job) => self.send(job),
                 Job::DeadLetter(job) => self.write_dead_letter(*job),
             };
             self.reply(Response::Written(reply));

@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use keyway_core::{Task, TaskRef, TaskResult};
 
+use super::RouteContext;
 use super::attempt_result::{AttemptResult, done_verdict};
+use super::run_ahead::Behind;
 use crate::api::context::Shared;
 use crate::api::handler::EachFn;
 use crate::api::observer::Observer;
@@ -33,7 +35,7 @@ pub(super) fn notify_started(observer: Option<&dyn Observer>, records: &[Record]
 #[inline]
 pub(super) fn run_each(
     handler: &EachFn,
-    observer: Option<&dyn Observer>,
+    route: &RouteContext,
     task: Task<Message>,
     fence: u64,
     shared: Arc<Shared>,
@@ -46,14 +48,14 @@ pub(super) fn run_each(
     };
     let record = Record::new(message, &at, fence, shared);
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        notify_started(observer, slice::from_ref(&record));
+        notify_started(route.observer.as_deref(), slice::from_ref(&record));
         handler(&record)
     }));
     let result = outcome.map_or_else(
         |panic| AttemptResult::failed(Reason::panicked(panic)),
         AttemptResult::from,
     );
-    result.finish(at, record, observer)
+    result.finish(at, record, route, Behind::Nothing)
 }
 
 /// The worker's own reference to a record that the handler takes by value. It is returned to the core after the call.
@@ -88,24 +90,27 @@ impl RetainedRecord {
     pub(super) fn finish_in(
         self,
         result: AttemptResult,
-        observer: Option<&dyn Observer>,
-        shared: &Arc<Shared>,
+        route: &RouteContext,
     ) -> TaskResult<Message> {
-        if result.is_plain_success() && observer.is_none() && shared.tracer().is_none() {
-            let verdict = done_verdict(Message::Shared(self.native), None, shared);
+        let shared = &route.shared;
+        if result.is_plain_success() && route.observer.is_none() && shared.tracer().is_none() {
+            let is_pipelined = result.is_pipelined(route, Behind::Nothing);
+            let verdict = done_verdict(Message::Shared(self.native), None, is_pipelined, shared);
             return TaskResult::new(self.at, verdict);
         }
-        self.finish(result, observer, Arc::clone(shared)).0
+        self.finish(result, route, Behind::Nothing, Arc::clone(shared))
+            .0
     }
 
     /// Ends the attempt; see [`AttemptResult::finish`].
     pub(super) fn finish(
         self,
         result: AttemptResult,
-        observer: Option<&dyn Observer>,
+        route: &RouteContext,
+        behind: Behind,
         shared: Arc<Shared>,
     ) -> (TaskResult<Message>, Arc<Shared>) {
         let record = Record::new(Message::Shared(self.native), &self.at, self.fence, shared);
-        result.finish(self.at, record, observer)
+        result.finish(self.at, record, route, behind)
     }
 }

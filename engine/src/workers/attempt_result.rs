@@ -6,6 +6,8 @@ use std::time::Duration;
 use keyway_core::{ErrorKind, FailureCause, Pushback, TaskRef, TaskResult, Verdict};
 use keyway_rider::Update;
 
+use super::RouteContext;
+use super::run_ahead::Behind;
 use crate::api::context::Shared;
 use crate::api::errors::build::MAX_DURATION;
 use crate::api::failure::{CONFLICT_DELAY, Failure, FailureAction as Action};
@@ -99,6 +101,22 @@ impl AttemptResult {
         }
     }
 
+    /// Returns true if the record completes through its lane's pipeline, since it or an earlier record may run again. The
+    /// member then notifies the observer.
+    #[inline]
+    pub(super) fn is_pipelined(&self, route: &RouteContext, behind: Behind) -> bool {
+        let may_rerun = match self.outcome {
+            Outcome::Send(_) | Outcome::SendWith(..) => true,
+            // Otherwise an older record could be applied last.
+            Outcome::Done | Outcome::DoneWith(_) => {
+                behind != Behind::Nothing || route.run_ahead.has_begun()
+            }
+            Outcome::Skip => behind == Behind::Outputs || route.run_ahead.has_begun(),
+            _ => false,
+        };
+        may_rerun && !route.shared.stages_outputs()
+    }
+
     /// Logs the result, notifies the observer, and builds the result for the core. Also returns the `Shared` that the
     /// record held.
     #[inline]
@@ -106,16 +124,20 @@ impl AttemptResult {
         self,
         at: TaskRef,
         record: Record,
-        observer: Option<&dyn Observer>,
+        route: &RouteContext,
+        behind: Behind,
     ) -> (TaskResult<Message>, Arc<Shared>) {
         let is_traced = record.is_traced();
-        if self.is_plain_success() && observer.is_none() && !is_traced {
+        if self.is_plain_success() && route.observer.is_none() && !is_traced {
             // Fast path: there is no observer and no span. Most records of a fast handler end here.
             let (payload, shared) = record.into_parts();
-            let verdict = done_verdict(payload, None, &shared);
+            let verdict = done_verdict(payload, None, self.is_pipelined(route, behind), &shared);
             return (TaskResult::new(at, verdict), shared);
         }
         let mut result = self.stop_if_output_loop(&record);
+        // Decided once, since another worker may change the answer at any time.
+        let is_pipelined = result.is_pipelined(route, behind);
+        let observer = route.observer.as_deref().filter(|_| !is_pipelined);
         match is_traced.then(|| record.replace_spans(None)).flatten() {
             Some(Traced::Attempt(attempt)) => {
                 result.log_and_notify_in_span(&attempt, observer, &record);
@@ -123,7 +145,7 @@ impl AttemptResult {
             _ => result.log_and_notify(observer, &record),
         }
         let (payload, shared) = record.into_parts();
-        (result.into_result(at, payload, &shared), shared)
+        (result.into_result(at, payload, route, is_pipelined), shared)
     }
 
     /// Stops the engine instead of sending outputs that this group would consume again in an infinite loop.
@@ -177,8 +199,6 @@ impl AttemptResult {
     fn log_and_notify(&self, observer: Option<&dyn Observer>, record: &Record) {
         let error = self.error();
         match (&self.outcome, observer) {
-            // The writer reports the record as done once its outputs are sent.
-            (Outcome::Send(_) | Outcome::SendWith(..), _) if !record.stages_outputs() => {}
             (
                 Outcome::Done | Outcome::DoneWith(_) | Outcome::Send(_) | Outcome::SendWith(..),
                 Some(observer),
@@ -207,8 +227,10 @@ impl AttemptResult {
         self,
         at: TaskRef,
         payload: Message,
-        shared: &Shared,
+        route: &RouteContext,
+        is_pipelined: bool,
     ) -> TaskResult<Message> {
+        let shared = &*route.shared;
         let cause = match &self.outcome {
             _ if self.is_plain_failure() && shared.is_assignment_over(at.slot, at.epoch) => {
                 self.cause_when_cancelled(shared.has_seen_cancellation(&at))
@@ -217,7 +239,7 @@ impl AttemptResult {
             Outcome::Postpone(_) => FailureCause::Pushback(Pushback::Postponed),
             _ => FailureCause::Unknown,
         };
-        TaskResult::new(at, self.into_verdict(payload, cause, shared))
+        TaskResult::new(at, self.into_verdict(payload, cause, route, is_pipelined))
     }
 
     /// Converts this into a `Verdict` for the core. The payload of a finished record is dropped here, on the worker
@@ -226,24 +248,24 @@ impl AttemptResult {
         self,
         payload: Message,
         cause: FailureCause,
-        shared: &Shared,
+        route: &RouteContext,
+        is_pipelined: bool,
     ) -> Verdict<Message> {
+        let shared = &*route.shared;
         match self.outcome {
-            Outcome::Done => done_verdict(payload, None, shared),
-            Outcome::DoneWith(update) => done_verdict(payload, Some(update), shared),
+            Outcome::Done => done_verdict(payload, None, is_pipelined, shared),
+            Outcome::DoneWith(update) => done_verdict(payload, Some(update), is_pipelined, shared),
             Outcome::Send(mut outputs) => {
                 if let Some(writer) = shared.lineage_writer() {
                     writer.attach(&mut outputs, [&payload]);
                 }
-                outputs_verdict(payload, &outputs, None, shared)
+                outputs_verdict(payload, &outputs, None, route)
             }
             // A handler that updates the partition's state depends on more than its input, so there is no lineage.
             Outcome::SendWith(outputs, update) => {
-                outputs_verdict(payload, &outputs, Some(update), shared)
+                outputs_verdict(payload, &outputs, Some(update), route)
             }
-            Outcome::Skip if shared.pipelines_outputs() => {
-                done_verdict(payload.with_skip(), None, shared)
-            }
+            Outcome::Skip if is_pipelined => rerunnable_verdict(payload.with_skip(), None),
             Outcome::Skip => Verdict::Skipped,
             // The record already counts against the buffers. Any size above zero makes the core send it.
             Outcome::Streamed => Verdict::Staged {
@@ -370,8 +392,10 @@ fn outputs_verdict(
     payload: Message,
     outputs: &[Output],
     update: Option<Update>,
-    shared: &Shared,
+    route: &RouteContext,
 ) -> Verdict<Message> {
+    let shared = &*route.shared;
+    let runs_ahead = !shared.stages_outputs() && route.run_ahead.begin(outputs, shared);
     let bytes = output::accounted_bytes(outputs);
     let outputs = PackedOutputs::new(outputs);
     // Outputs to a topic that rejects messages are kept out of the transaction. They would abort it for the other records
@@ -379,7 +403,7 @@ fn outputs_verdict(
     let is_staged =
         shared.stages_outputs() && shared.output_topics().cached_rejection(&outputs).is_none();
     let payload = payload.with_outputs(outputs);
-    if is_staged || shared.pipelines_outputs() {
+    if is_staged || runs_ahead {
         Verdict::Staged {
             payload,
             update,
@@ -399,6 +423,7 @@ fn outputs_verdict(
 pub(super) fn done_verdict(
     payload: Message,
     update: Option<Update>,
+    is_pipelined: bool,
     shared: &Shared,
 ) -> Verdict<Message> {
     if shared.stages_done_records() {
@@ -407,7 +432,7 @@ pub(super) fn done_verdict(
             update,
             bytes: STAGED_RECORD_BYTES,
         }
-    } else if shared.stages_outputs() || shared.pipelines_outputs() {
+    } else if shared.stages_outputs() || is_pipelined {
         rerunnable_verdict(payload, update)
     } else {
         update.map_or(Verdict::Done, Verdict::DoneWith)
@@ -416,7 +441,7 @@ pub(super) fn done_verdict(
 
 /// Like [`done_verdict`], but always keeps the payload, so that the core can run the record again.
 #[inline]
-pub(super) fn rerunnable_verdict(payload: Message, update: Option<Update>) -> Verdict<Message> {
+fn rerunnable_verdict(payload: Message, update: Option<Update>) -> Verdict<Message> {
     // An earlier attempt may have left outputs.
     drop(payload.take_outputs());
     Verdict::Staged {

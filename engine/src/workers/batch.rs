@@ -1,17 +1,18 @@
 //! One attempt at a batch: which records are admitted, and how the batch's outcome maps to each of them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use keyway_core::{Task, TaskRef, TaskResult, Verdict};
 
+use super::RouteContext;
 use super::attempt::{RetainedRecord, notify_started};
-use super::attempt_result::{AttemptResult, rerunnable_verdict};
+use super::attempt_result::AttemptResult;
+use super::run_ahead::Behind;
 use crate::api::context::Shared;
 use crate::api::failure::Failure;
 use crate::api::handler::BatchFn;
-use crate::api::observer::Observer;
 use crate::api::outcome::Reason;
 use crate::api::outcome::{BatchOutcome, Outcome};
 use crate::api::record::{Message, Record};
@@ -48,9 +49,9 @@ pub(super) struct BatchResult {
 pub(super) fn batch_results(
     outcome: Result<BatchOutcome, Reason>,
     retained: Vec<RetainedRecord>,
-    observer: Option<&dyn Observer>,
-    shared: &Arc<Shared>,
+    route: &RouteContext,
 ) -> BatchResult {
+    let shared = &route.shared;
     let count = retained.len();
     let mut failed = false;
     let mut fail_batch = |failure: Failure| -> Vec<AttemptResult> {
@@ -101,29 +102,28 @@ pub(super) fn batch_results(
     let is_free = is_cancelled && ((failed && count > 1) || retained.iter().any(has_seen_it));
     let mut shared = Arc::clone(shared);
     let mut finished = Vec::with_capacity(count);
-    let mut closed_lanes = BTreeSet::new();
+    let mut closed_lanes = BTreeMap::new();
     for (retained, attempt) in retained.into_iter().zip(results) {
-        // A success behind a failure or outputs of its lane may have to run again, or the older record is applied last.
-        let kept = closed_lanes
-            .contains(&retained.at.lane)
-            .then(|| Message::Shared(Arc::clone(&retained.native)));
+        let behind: Behind = closed_lanes
+            .get(&retained.at.lane)
+            .copied()
+            .unwrap_or_default();
         let cause = (is_cancelled && attempt.is_plain_failure())
             .then(|| attempt.cause_when_cancelled(is_free));
         let mut result;
-        (result, shared) = retained.finish(attempt, observer, shared);
+        (result, shared) = retained.finish(attempt, route, behind, shared);
         if let Some(cancelled) = cause {
             failed = false;
             if let Verdict::Failed { cause, .. } = &mut result.verdict {
                 *cause = cancelled;
             }
         }
-        result.verdict = match (result.verdict, kept) {
-            (Verdict::Done, Some(payload)) => rerunnable_verdict(payload, None),
-            (Verdict::DoneWith(update), Some(payload)) => rerunnable_verdict(payload, Some(update)),
-            (verdict, _) => verdict,
-        };
         if result.verdict.closes_lane() {
-            closed_lanes.insert(result.at.lane);
+            let own = match result.verdict {
+                Verdict::Outputs { .. } => Behind::Outputs,
+                _ => Behind::Failure,
+            };
+            closed_lanes.insert(result.at.lane, behind.max(own));
         }
         finished.push(result);
     }
@@ -133,24 +133,18 @@ pub(super) fn batch_results(
 /// Runs a batch of admitted records.
 pub(super) fn run_batch(
     handler: &BatchFn,
-    observer: Option<&dyn Observer>,
+    route: &RouteContext,
     retained: Vec<RetainedRecord>,
-    shared: &Arc<Shared>,
 ) -> BatchResult {
     let records: Vec<Record> = retained
         .iter()
-        .map(|retained| retained.record(shared))
+        .map(|retained| retained.record(&route.shared))
         .collect();
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        notify_started(observer, &records);
+        notify_started(route.observer.as_deref(), &records);
         handler(records)
     }));
-    batch_results(
-        outcome.map_err(Reason::panicked),
-        retained,
-        observer,
-        shared,
-    )
+    batch_results(outcome.map_err(Reason::panicked), retained, route)
 }
 
 #[cfg(test)]
@@ -168,12 +162,7 @@ mod tests {
             .tasks(&[(1, 0), (2, 0), (3, 1)])
             .into_iter()
             .map(|task| RetainedRecord::new(task, 0));
-        let result = batch_results(
-            outcome,
-            retained.collect(),
-            Some(&*fixture.journal),
-            &fixture.shared,
-        );
+        let result = batch_results(outcome, retained.collect(), &fixture.context());
         (
             result.finished.iter().map(describe_result).collect(),
             result.failed,

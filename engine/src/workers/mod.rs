@@ -22,6 +22,7 @@ mod batch;
 mod inline;
 mod pool;
 mod report;
+mod run_ahead;
 #[cfg(test)]
 pub(crate) mod testing;
 mod thread_monitor;
@@ -50,6 +51,7 @@ use crate::api::outcome::Outcome;
 
 use self::pool::{Executor, Pool};
 use self::report::ReportBuffer;
+use self::run_ahead::RunAhead;
 use self::threads::ThreadPool;
 use crate::api::context::Shared;
 use crate::api::handler::Handler;
@@ -82,6 +84,7 @@ pub(crate) struct RouteContext {
     pub(crate) timeout: Option<Duration>,
     /// True if all calls of an async handler share one tokio task.
     pub(crate) single_task: bool,
+    run_ahead: RunAhead,
 }
 
 impl RouteContext {
@@ -104,6 +107,7 @@ impl RouteContext {
                     observer: observer.cloned(),
                     timeout: route.timeout,
                     single_task: route.single_task,
+                    run_ahead: RunAhead::new(!settings.awaits_outputs(route)),
                 };
                 (route, context)
             })
@@ -135,7 +139,7 @@ impl RouteContext {
         for task in into_tasks(work) {
             if lanes.insert(task.at.lane) {
                 let result = AttemptResult::from(Outcome::Failed(Failure::unavailable(error)));
-                buffer.push(result.into_result(task.at, task.payload, &self.shared));
+                buffer.push(result.into_result(task.at, task.payload, self, false));
             } else {
                 buffer.push_returned(task);
             }

@@ -151,6 +151,7 @@ impl Fixture {
             observer: Some(Arc::clone(&self.journal) as Arc<dyn Observer>),
             timeout: None,
             single_task: false,
+            run_ahead: super::RunAhead::new(true),
         }
     }
 

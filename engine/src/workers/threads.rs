@@ -342,13 +342,7 @@ impl Worker {
         }
         self.queue.running().begin(state.now, &task.at);
         let finished;
-        (finished, state.shared) = run_each(
-            &**handler,
-            self.context.observer.as_deref(),
-            task,
-            fence,
-            state.shared,
-        );
+        (finished, state.shared) = run_each(&**handler, &self.context, task, fence, state.shared);
         self.close_lane_if_failed(&finished);
         self.outbox.lock().push(finished);
         state.untimed_calls += 1;
@@ -383,12 +377,7 @@ impl Worker {
             return state;
         }
         self.queue.running().begin(state.now, &retained[0].at);
-        let result = run_batch(
-            &**handler,
-            self.context.observer.as_deref(),
-            retained,
-            &state.shared,
-        );
+        let result = run_batch(&**handler, &self.context, retained);
         result
             .finished
             .iter()

@@ -17,7 +17,7 @@ fn header() -> KeySelector {
 }
 
 /// Of two features that set the same thing, such as the handler, the later one wins.
-const FEATURES: [Feature; 14] = [
+const FEATURES: [Feature; 13] = [
     ("batch_same_lane", |it| {
         it.batch_handler(|_: Vec<Record>| ()).batch_same_lane(true)
     }),
@@ -33,7 +33,6 @@ const FEATURES: [Feature; 14] = [
     ("order_by", |it| it.order_by(header())),
     ("Ordering::Partition", |it| it.ordering(Ordering::Partition)),
     ("Ordering::Unordered", |it| it.ordering(Ordering::Unordered)),
-    ("pipeline_outputs", Builder::pipeline_outputs),
     ("remember_failures", Builder::remember_failures),
     ("tenants", |it| it.tenants(Tenants::by(header()))),
     ("topic_pattern", |it| it.topic_pattern("u.*")),

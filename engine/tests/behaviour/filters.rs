@@ -17,9 +17,8 @@ use super::world::{
     SECOND, attempted_offsets, base_builder, committed_offset, echo, engine, output_values,
 };
 
-const MODES: [fn(Builder) -> Builder; 4] = [
+const MODES: [fn(Builder) -> Builder; 3] = [
     |builder| builder,
-    |builder| builder.pipeline_outputs(),
     |builder| builder.remember_failures(),
     |builder| builder.commit_mode(CommitMode::Transactional(SECOND)),
 ];
@@ -201,4 +200,18 @@ fn causes_pass_through_filtered_records() {
             }
         }
     }
+}
+
+#[test]
+fn key_runs_ahead_past_a_filtered_record() {
+    let builder = base_builder().retry(Retry::every(SECOND)).handler(echo);
+    let mut engine = skipping_tombstones(builder);
+    engine.feed("t", 0, "a", "0").run();
+    engine.refuse_outputs(true).feed("t", 0, "a", "1");
+    engine.feed_record(TestRecord::new("t", 0).key("a"));
+    let completed = engine.feed("t", 0, "a", "3").run().status().completed;
+    assert_eq!((engine.order_of("a"), completed), (vec![0, 1, 3], 1));
+    let status = engine.refuse_outputs(false).advance(3 * SECOND).status();
+    assert_eq!((status.completed, filtered(&status)), (4, 1));
+    assert_eq!(output_values(&engine), ["0", "1", "3"]);
 }

@@ -23,6 +23,7 @@ fn start(configure: impl FnOnce(Builder) -> Builder) -> (TestEngine, Arc<AtomicB
             Err(Failure::http_status(500, None, "error"))
         }
         b"duplicate" => Ok(Outcome::Skip),
+        b"send" => Ok(super::world::echo(record).into()),
         _ => Ok(Outcome::Done),
     };
     let builder = base_builder()
@@ -36,13 +37,11 @@ fn start(configure: impl FnOnce(Builder) -> Builder) -> (TestEngine, Arc<AtomicB
 #[test]
 fn skips_hide_no_outage() {
     for (every, is_pipelined) in [(2, false), (10, false), (2, true)] {
-        let (mut engine, is_down) = start(|builder| {
-            if is_pipelined {
-                builder.pipeline_outputs()
-            } else {
-                builder
-            }
-        });
+        let (mut engine, is_down) = start(|builder| builder);
+        // Skips keep their payload once a key has run ahead.
+        for _ in 0..if is_pipelined { 2 } else { 0 } {
+            engine.feed("t", 0, "sender", "send").advance(SECOND / 5);
+        }
         is_down.store(true, Relaxed);
         for key in 0..300 {
             let value = if key % every == 0 { "ignored" } else { "" };

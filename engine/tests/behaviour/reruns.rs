@@ -16,7 +16,7 @@ fn handle(record: &Record) -> Outcome {
 }
 
 fn in_each_mode(configure: fn(Builder) -> Builder, test: impl Fn(&mut TestEngine, &str)) {
-    for mode in ["plain", "pipelined", "transactional"] {
+    for mode in ["waiting", "running ahead", "transactional"] {
         for has_batches in [false, true] {
             let builder = configure(base_builder().retry(Retry::every(2 * SECOND)));
             let builder = if has_batches {
@@ -29,14 +29,17 @@ fn in_each_mode(configure: fn(Builder) -> Builder, test: impl Fn(&mut TestEngine
                 builder.either_handler(handle)
             };
             let builder = match mode {
-                "pipelined" => builder.pipeline_outputs(),
+                "waiting" => builder.prepare(|_, preparation| preparation.ready()),
                 "transactional" => builder.commit_mode(CommitMode::Transactional(SECOND / 10)),
                 _ => builder,
             };
-            test(
-                &mut engine(builder),
-                &format!("{mode}, batches: {has_batches}"),
-            );
+            let mut engine = engine(builder);
+            // Keys run ahead only once their topic has acknowledged an output.
+            let first = TestRecord::new("t", 0).key("first").value("create");
+            engine
+                .feed_record(first.timestamp(TestCluster::new().wall_millis()))
+                .advance(SECOND / 4);
+            test(&mut engine, &format!("{mode}, batches: {has_batches}"));
         }
     }
 }
@@ -57,12 +60,12 @@ fn success_reruns_behind_a_rejected_output() {
                     ("b", "delete"),
                 ],
             );
-            assert_eq!(engine.advance(5 * SECOND).status().completed, 1, "{mode}");
+            assert_eq!(engine.advance(5 * SECOND).status().completed, 2, "{mode}");
             engine.refuse_outputs(false).advance(60 * SECOND);
-            assert!(engine.order_of("a").ends_with(&[0, 1, 2]), "{mode}");
-            assert_eq!(engine.order_of("b"), [3], "{mode}");
+            assert!(engine.order_of("a").ends_with(&[1, 2, 3]), "{mode}");
+            assert_eq!(engine.order_of("b"), [4], "{mode}");
             let status = engine.status();
-            assert_eq!((status.completed, status.sent), (4, 1), "{mode}");
+            assert_eq!((status.completed, status.sent), (5, 2), "{mode}");
         },
     );
 }
@@ -78,8 +81,8 @@ fn nothing_reruns_behind_accepted_outputs() {
                 ["create", "delete", "create", "delete"].map(|value| ("a", value)),
             );
             let status = engine.advance(5 * SECOND).status();
-            assert_eq!((status.completed, status.sent), (4, 2), "{mode}");
-            assert_eq!(engine.order_of("a"), [0, 1, 2, 3], "{mode}");
+            assert_eq!((status.completed, status.sent), (5, 3), "{mode}");
+            assert_eq!(engine.order_of("a"), [1, 2, 3, 4], "{mode}");
         },
     );
 }
@@ -91,9 +94,9 @@ fn success_waits_for_an_earlier_dead_letter() {
         |engine, mode| {
             engine.refuse_dead_letters(true);
             engine.feed_all("t", 0, [("a", "invalid"), ("a", "delete")]);
-            assert_eq!(engine.advance(5 * SECOND).status().completed, 0, "{mode}");
+            assert_eq!(engine.advance(5 * SECOND).status().completed, 1, "{mode}");
             engine.refuse_dead_letters(false).advance(120 * SECOND);
-            assert_eq!(engine.status().completed, 2, "{mode}");
+            assert_eq!(engine.status().completed, 3, "{mode}");
         },
     );
 }
@@ -110,7 +113,7 @@ fn rerun_does_not_expire() {
             }
             engine.advance(60 * SECOND);
             let calls = engine.order_of("a");
-            assert!(calls == [0] || calls == [0, 1, 1], "{mode}: {calls:?}");
+            assert!(calls == [1] || calls == [1, 2, 2], "{mode}: {calls:?}");
         },
     );
 }
@@ -126,7 +129,7 @@ fn failed_rerun_expires() {
                 engine.feed_record(record.timestamp(TestCluster::new().wall_millis()));
             }
             engine.advance(60 * SECOND);
-            assert_eq!(engine.status().completed, 2, "{mode}");
+            assert_eq!(engine.status().completed, 3, "{mode}");
         },
     );
 }

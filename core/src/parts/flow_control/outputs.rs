@@ -4,10 +4,6 @@
 //!   handler finished --Send--> acknowledged: complete
 //!                         \--> failed: handled like a failed attempt
 //! ```
-//!
-//! The next record of the lane starts only when the broker has acknowledged the outputs of the one before. Otherwise,
-//! outputs that have to be sent again would come after those of a later record. With
-//! [pipelining](crate::state::lanes::pipeline) they may, and that record then runs again.
 
 use crate::base::{TaskResult, Verdict};
 #[cfg(doc)]

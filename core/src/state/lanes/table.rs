@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use hashbrown::HashTable;
 use keyway_offsets::Offset;
 
+use super::pipeline::Pipeline;
 use super::{Flow, Lane, LaneState, Retry};
 use crate::base::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp, WorkerIndex};
 
@@ -23,9 +24,6 @@ pub(crate) const MAX_SCANNED_LANES: usize = 32_768;
 
 /// The queue capacity that an unused lane keeps. Anything that a burst allocated beyond it is freed.
 const KEPT_CAPACITY: usize = 64;
-
-/// The same for its pipeline. Many more lanes have several records in one than wait.
-const KEPT_PIPELINE_CAPACITY: usize = 8;
 
 impl<P> LaneTable<P> {
     pub(crate) fn new() -> Self {
@@ -77,7 +75,7 @@ impl<P> LaneTable<P> {
                     failures: Vec::new(),
                     pushbacks: None,
                     split: None,
-                    pipeline: None,
+                    pipeline: Pipeline::default(),
                     last_arrival: self.arrivals,
                 });
                 index
@@ -98,11 +96,10 @@ impl<P> LaneTable<P> {
         debug_assert!(lane.is_unused());
         lane.state = LaneState::Unqueued;
         (lane.flow, lane.retry) = (Flow::Open, Retry::Now);
-        match &mut lane.pipeline {
-            Some(pipeline) if pipeline.len() > 0 => return,
-            Some(pipeline) => pipeline.reset(KEPT_PIPELINE_CAPACITY),
-            None => {}
+        if lane.pipelined() > 0 {
+            return;
         }
+        lane.pipeline.reset();
         let id = lane.id;
         if let Ok(entry) = self.by_id.find_entry(id.0, |(other, _)| *other == id) {
             entry.remove();

@@ -32,7 +32,7 @@ pub(crate) struct SharedRecord {
 #[derive(Default)]
 struct Attachments {
     failures: Option<Box<FailureSummary>>,
-    /// Set if the handler has skipped the record while outputs are pipelined.
+    /// Set if the handler has skipped the record, which may still have to run again.
     is_skipped: bool,
     /// The handler's outputs, on their way to the writer.
     outputs: PackedOutputs,

@@ -13,8 +13,7 @@ pub(super) fn check_conflicts(settings: &Settings) -> Result<(), BuildError> {
     check_statistics(settings)?;
     check_ordered_stream(settings)?;
     check_output_cluster(settings)?;
-    check_external_offsets(settings)?;
-    check_pipelining(settings)
+    check_external_offsets(settings)
 }
 
 fn check_ledger(settings: &Settings) -> Result<(), BuildError> {
@@ -30,21 +29,6 @@ fn check_ledger(settings: &Settings) -> Result<(), BuildError> {
     } else {
         Ok(())
     }
-}
-
-fn check_pipelining(settings: &Settings) -> Result<(), BuildError> {
-    let why = match settings {
-        _ if !settings.pipelines_outputs => return Ok(()),
-        _ if settings.routes.iter().any(|route| route.needs.is_keyed) => {
-            "a keyed handler's state can't be rewound when an output fails: use `CommitMode::Transactional` instead"
-        }
-        _ if settings.sequencing.is_some() => {
-            "a stage's records can't run again out of sequence when an output fails: use `CommitMode::Transactional` instead"
-        }
-        _ => return Ok(()),
-    };
-    let setting = "pipeline_outputs";
-    Err(BuildError::Conflict { setting, why })
 }
 
 fn check_statistics(settings: &Settings) -> Result<(), BuildError> {

@@ -129,21 +129,6 @@ impl Builder {
         }
     }
 
-    /// Lets a key's next record start when the handler returns, without waiting for the broker to acknowledge the outputs.
-    /// Default: off, so that each key waits a round trip for each record with outputs.
-    ///
-    /// A record is still committed only after its outputs, and those of the earlier records of its key, are acknowledged. But
-    /// if an output is rejected or has to be resent, later outputs of its key may be written before it. Their records then run
-    /// again, so a reader may see `1 3 2 3`, as after a crash. The last output of a key is always its newest.
-    ///
-    /// [`Builder::build`] rejects it together with a [keyed handler](crate::Route::keyed), whose state can't be rewound. It has no
-    /// effect with [`CommitMode::Transactional`], where keys never wait for their outputs.
-    #[doc(alias = "max.in.flight")]
-    pub fn pipeline_outputs(mut self) -> Self {
-        self.pipelines_outputs = true;
-        self
-    }
-
     /// Sends a transaction's offsets while its outputs await their acknowledgements, which saves two round trips. Default: off.
     ///
     /// It acts only with [`CommitMode::Transactional`] and a round trip of 20 ms or more, and not with causal delivery or while a

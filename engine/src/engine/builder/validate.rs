@@ -233,7 +233,6 @@ impl Builder {
         let sequencing = self
             .sequencing
             .filter(|sequencing| sequencing.has_merge() || !is_unordered);
-        self.pipelines_outputs |= routes.iter().any(|route| route.needs.is_ordered_stream);
         let is_keyed = routes.iter().any(|route| route.needs.is_keyed);
         let observer = combine_observers(
             self.observer
@@ -263,7 +262,6 @@ impl Builder {
                     ..CommitConfig::default()
                 },
                 transactional_id: transactional.then(|| transactional_id(&self.client)),
-                pipelines_outputs: self.pipelines_outputs && !transactional,
                 overlaps_offsets: self.overlaps_offsets,
                 commit_timeout: self.commit_timeout.min(MAX_DURATION),
                 revoke_wait,
@@ -299,7 +297,6 @@ impl Builder {
         check_conflicts(&keyway.settings)?;
         warn_if_no_key_can_be_deferred(&keyway.settings);
         warn_if_nothing_is_superseded(&keyway.settings);
-        warn_if_reruns_can_expire(&keyway.settings);
         warn_if_dead_letters_are_unused(&keyway.settings);
         Ok(keyway)
     }
@@ -426,26 +423,6 @@ fn warn_if_no_key_can_be_deferred(settings: &Settings) {
             Advice(
                 "`defer_keys` has no effect: it needs the compact map format, and a route that orders by key or with \
              `order_by`, without `batch_same_lane` or causal delivery"
-            )
-        );
-    }
-}
-
-fn warn_if_reruns_can_expire(settings: &Settings) {
-    let can_expire = |route: &RoutePlan| {
-        let is_unordered = matches!(
-            route.lane_rule(),
-            LaneRule::Ordering(keyway_core::Ordering::Unordered)
-        );
-        route.overload.expiry.is_some() && !is_unordered
-    };
-    if settings.pipelines_outputs && settings.routes.iter().any(can_expire) {
-        tracing::warn!(
-            runbook = runbook::SETTINGS,
-            "{}",
-            Advice(
-                "`pipeline_outputs` with `expire_after` can end a key on an old output, if a record expires before its rerun: \
-                 remove one of the two, or use `CommitMode::Transactional`"
             )
         );
     }

@@ -33,7 +33,7 @@ const OVERLOAD_ERROR_TTL: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct WaitWatch {
     commit_interval: Duration,
-    /// True if a lane waits for the acknowledgement of each record's outputs.
+    /// True if the lanes of a route wait for the acknowledgement of each record's outputs.
     awaits_acks: bool,
     /// For an ordered stream, how long the application may gather records: its `stuck_after`.
     max_flush_interval: Option<Duration>,
@@ -57,7 +57,10 @@ impl WaitWatch {
     pub(super) fn new(settings: &Settings) -> Self {
         Self {
             commit_interval: settings.commit.interval,
-            awaits_acks: !settings.commit.transactional && !settings.pipelines_outputs,
+            awaits_acks: settings
+                .routes
+                .iter()
+                .any(|route| settings.awaits_outputs(route)),
             max_flush_interval: settings
                 .routes
                 .iter()

@@ -107,6 +107,9 @@ impl Writes {
         match reply {
             WriterReply::Acknowledged { sent, recovered } => {
                 self.output_errors.clear_topics(&recovered);
+                for topic in &recovered {
+                    cx.shared.acknowledged_topics().insert(topic);
+                }
                 core.outputs_written(prefetching(sent, |ack| Some(&ack.payload)), now);
             }
             WriterReply::Failed { sending, failure } => {

@@ -24,7 +24,7 @@ use crate::api::outcome::Outcome;
 use crate::api::record::{Message, Record, SharedRecord};
 use crate::api::stream::{AbandonedLane, LaneChannel, StreamAck, StreamSender, Ticket};
 use crate::base::replies::Replies;
-use crate::cluster::notify::notify_observer;
+use crate::cluster::notify::{notify_done, notify_observer};
 use crate::config::resolved::Settings;
 use crate::member::awaited::Awaited;
 use crate::member::context::Context;
@@ -252,18 +252,12 @@ impl OrderedStream {
         self.record_response(sending.at.lane, |lane| {
             lane.window = lane.window.saturating_add(1);
         });
-        sending.payload = notify_observer(
+        sending.payload = notify_done(
             cx.observer(),
             &sending.at,
             sending.payload,
+            is_skipped,
             &cx.shared,
-            |observer, record| {
-                if is_skipped {
-                    observer.skipped(record);
-                } else {
-                    observer.done(record);
-                }
-            },
         );
         self.acknowledged.push(sending);
     }

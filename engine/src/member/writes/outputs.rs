@@ -18,7 +18,7 @@ impl Writes {
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
-        sending: Sending<Message>,
+        mut sending: Sending<Message>,
         now: Timestamp,
     ) -> Option<Sending<Message>> {
         if let Some(stream) = &mut self.stream {
@@ -27,7 +27,12 @@ impl Writes {
         }
         if sending.held_back {
             drop(sending.payload.take_outputs());
-            let sending = fail_attempt(sending, HELD_BACK, &cx.shared, cx.observer());
+            if cx.shared.stages_outputs() {
+                // The observer has seen it done, and may have to roll back a state.
+                sending = fail_attempt(sending, HELD_BACK, &cx.shared, cx.observer());
+            } else {
+                sending.payload.end_sends(Some(HELD_BACK), &cx.shared);
+            }
             core.outputs_not_sent(sending, now);
             return None;
         }
@@ -76,6 +81,9 @@ impl Writes {
     ) {
         match unsent {
             Unsent::Outputs(sending) => {
+                if failure.is_topic_error() {
+                    cx.shared.acknowledged_topics().remove(&failure.topic);
+                }
                 let key = sending.payload.logged_key(&cx.shared);
                 self.output_errors
                     .on_rejected(cx, &sending.at, key.as_deref(), failure, now);

@@ -324,7 +324,7 @@ mod tests {
     use crate::status::waits::Waiting;
 
     #[test]
-    fn round_trips_name_pipelining() {
+    fn round_trips_name_their_cause() {
         for awaits_round_trips in [false, true] {
             let mut waiting = Waiting {
                 awaits_round_trips,
@@ -336,7 +336,7 @@ mod tests {
                 ..Status::default()
             };
             let remedy = waits_json(&status)[0]["remedy"].to_string();
-            assert_eq!(remedy.contains("pipeline_outputs"), awaits_round_trips);
+            assert_eq!(remedy.contains("expire_after"), awaits_round_trips);
         }
     }
 }

@@ -1,10 +1,9 @@
 //! Writes outputs and dead letters to the in-memory log, with or without a transaction.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyway_core::{
-    Carried, CommitFinished, DeadLetter, LaneIndex, Speed, Staged, Transaction, TransactionEnd,
+    Carried, CommitFinished, DeadLetter, Speed, Staged, Transaction, TransactionEnd,
 };
 
 use super::MemoryCluster;
@@ -29,11 +28,7 @@ const REJECTION_MESSAGE: &str = "the test refuses outputs";
 
 impl MemoryCluster {
     /// Writes the outputs of a record, unless the test or the engine rejects one.
-    pub(super) fn send(
-        &mut self,
-        job: OutputsJob,
-        failed: &mut BTreeSet<LaneIndex>,
-    ) -> WriterReply {
+    pub(super) fn send(&mut self, job: OutputsJob) -> WriterReply {
         let OutputsJob {
             sending,
             outputs,
@@ -42,13 +37,16 @@ impl MemoryCluster {
         let observer = Arc::clone(&self.observer);
         let observer = Some(&*observer);
         let lane = sending.at.lane;
-        if failed.contains(&lane) && !self.shared.pipelines_outputs() {
+        if !sending.follows {
+            self.rejected_lanes.remove(&lane);
+        }
+        if self.rejected_lanes.contains(&lane) {
             sending.payload.end_sends(Some(HELD_BACK), &self.shared);
             return WriterReply::NotSent(vec![sending]);
         }
         if let Err(refused) = self.write_outputs(&outputs, Some(&sending.payload), &stamp) {
             let (failure, why) = *refused;
-            failed.insert(lane);
+            self.rejected_lanes.insert(lane);
             let sending = fail_attempt(sending, &why, &self.shared, observer);
             return WriterReply::Failed {
                 sending: Unsent::Outputs(sending),

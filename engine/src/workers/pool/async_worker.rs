@@ -140,8 +140,7 @@ impl AsyncWorker {
                 let results = batch_results(
                     unless_interrupted(outcome, BatchOutcome::has_failure),
                     records,
-                    context.observer.as_deref(),
-                    &context.shared,
+                    context,
                 );
                 batch.report.push_batch(results, now.since(self.started_at));
                 batch.report.send();
@@ -161,7 +160,7 @@ impl AsyncWorker {
             return None;
         };
         let context = self.worker.context();
-        let finished = retained.finish_in(result, context.observer.as_deref(), &context.shared);
+        let finished = retained.finish_in(result, context);
         Some((finished, now.since(self.started_at)))
     }
 
@@ -179,7 +178,7 @@ impl AsyncWorker {
         let (now, context) = (self.worker.now(), self.worker.context().clone());
         let interrupt = |retained: RetainedRecord| {
             let result = AttemptResult::from(interrupted());
-            retained.finish_in(result, context.observer.as_deref(), &context.shared)
+            retained.finish_in(result, &context)
         };
         match self.call.take() {
             Some(Call::Record(retained, future)) => {

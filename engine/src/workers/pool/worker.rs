@@ -122,19 +122,19 @@ impl Worker {
         let until = now.after(time_slice);
         loop {
             let next = self.next(result.take(), now);
-            let (observer, start) = (self.context().observer.as_deref(), now);
+            let (route, start) = (self.context(), now);
             match (next, handler) {
                 (Next::Exit, _) => return false,
                 (Next::Record(task, fence), SyncHandler::Each(handler)) => {
                     let finished;
-                    (finished, shared) = run_each(&**handler, observer, task, fence, shared);
+                    (finished, shared) = run_each(&**handler, route, task, fence, shared);
                     now = self.now();
                     result = Some((finished, now.since(start)));
                 }
                 (Next::Batch(tasks), SyncHandler::Batch(handler)) => {
                     let (records, mut report) = self.begin_batch(tasks, now);
                     if !records.is_empty() {
-                        let results = run_batch(&**handler, observer, records, &shared);
+                        let results = run_batch(&**handler, route, records);
                         now = self.now();
                         report.push_batch(results, now.since(start));
                     }

@@ -2,7 +2,8 @@
 
 use keyway::testing::TestEngine;
 use keyway::{
-    Assigned, Builder, CommitMode, DeadLetters, Failure, Ordering, Outcome, Record, RiderState,
+    Assigned, Builder, CommitMode, DeadLetters, Exhausted, Failure, Ordering, Outcome, Record,
+    RiderState,
 };
 
 use super::{RECORDS, Service, deferred, deferring};
@@ -11,7 +12,8 @@ use crate::world::{SECOND, committed_offset, echo, engine, output_values};
 
 const MODES: [fn(Builder) -> Builder; 3] = [
     |builder| builder,
-    Builder::pipeline_outputs,
+    // Keys wait for their outputs.
+    |builder| builder.expire_after(1_000_000_000 * SECOND, Exhausted::Skip),
     |builder| builder.commit_mode(CommitMode::Transactional(SECOND)),
 ];
 

@@ -36,6 +36,7 @@ pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
             | Action::Retire(..)
             | Action::StateLost(..)
             | Action::Skipped(..)
+            | Action::Completed { .. }
             | Action::OnHold { .. }
             | Action::Circuit(..)
             | Action::WriteDeadLetter(_)

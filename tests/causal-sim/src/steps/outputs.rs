@@ -2,7 +2,7 @@
 //! acknowledged.
 
 use keyway_causal::{Lineage, Position};
-use keyway_core::{Acknowledged, Sending};
+use keyway_core::Sending;
 
 use super::Step;
 use super::actions::execute_actions;
@@ -137,11 +137,7 @@ pub(super) fn complete_send(world: &mut World, m: usize, index: usize) -> Check 
     if fails {
         core.outputs_failed(sending, now);
     } else {
-        let ack = Acknowledged {
-            sending,
-            is_overtaken: false,
-        };
-        core.outputs_written([ack], now);
+        core.outputs_written([sending], now);
         super::work::complete(world, m, &at);
     }
     execute_actions(world, m)

@@ -12,8 +12,8 @@ use keyway_causal::{
     HeaderValue, LineageValue, Position, StampError, TopicId, find_value,
 };
 use keyway_core::{
-    Acknowledged, Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished,
-    CommitPlan, CommitReason, Config, Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan,
+    Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
+    CommitReason, Config, Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan,
     PartitionSlot, PlanId, Restored, RetryPolicy, RiderSource, RouteId, RouteSettings, Sending,
     Shape, Speed, Staged, StopCause, Task, TaskResult, Timestamp, TransactionEnd, Verdict,
     WorkerReport,
@@ -369,6 +369,7 @@ impl Bench {
                 | Action::Resume(_)
                 | Action::StateLost(..)
                 | Action::Skipped(..)
+                | Action::Completed { .. }
                 | Action::OnHold { .. }
                 | Action::Circuit(..)
                 | Action::KeepAlive(_)
@@ -483,11 +484,7 @@ impl Bench {
     /// Acknowledges the oldest unacknowledged output.
     pub(crate) fn acknowledge(&mut self) {
         let sending = self.sends.remove(0);
-        let ack = Acknowledged {
-            sending,
-            is_overtaken: false,
-        };
-        self.core.outputs_written([ack], self.now);
+        self.core.outputs_written([sending], self.now);
         self.execute_actions();
     }
 

@@ -89,10 +89,12 @@ impl World {
         if !self.scenario.is_transactional() {
             let partition = &self.partitions[part.slot.index()];
             partition.judge.check_plan(&commit, &partition.log)?;
-            if self.scenario.pipelines_outputs && self.member.kind != Kind::Unordered {
+            if self.member.kind != Kind::Unordered {
+                // In a batch, a skip or a give-up may pass a failure of its lane.
+                let is_prefix = !self.scenario.has_same_lane_batches();
                 partition
                     .judge
-                    .check_pipelined_plan(&commit, &partition.log)?;
+                    .check_written_in_order(&commit, &partition.log, is_prefix)?;
             }
         }
         if self.member.kind != Kind::Unordered {

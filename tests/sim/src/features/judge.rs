@@ -55,9 +55,11 @@ pub(super) struct Judge {
     /// Without transactions, the records whose completion this assignment knows.
     reported: Ids,
     running: Vec<Record>,
-    /// For each record whose last run has written pipelined outputs, their place among all such writes.
+    /// For each record whose last run has written outputs, their place among all such writes.
     writes: BTreeMap<u64, usize>,
     write_count: usize,
+    /// Under this assignment, the records whose last run has returned outputs that are not written.
+    unwritten: BTreeMap<u64, Record>,
     /// The records that have succeeded under this assignment, and the last run of each.
     successes: BTreeMap<u64, LastRun>,
 }
@@ -68,6 +70,7 @@ impl Judge {
         self.handled.clear();
         self.reported.clear();
         self.successes.clear();
+        self.unwritten.clear();
     }
 
     /// Forgets the running records.
@@ -174,13 +177,30 @@ impl Judge {
         Ok(())
     }
 
-    pub(super) fn write_pipelined(&mut self, record: &Record) {
-        self.done.insert(record.id);
+    pub(super) fn expect_write(&mut self, record: &Record) {
+        self.unwritten.insert(record.id, *record);
+    }
+
+    /// Checks that no output passes an earlier one of its key in its partition.
+    pub(super) fn check_write(&self, record: &Record) -> Check {
+        let passed = self.unwritten.values().find(|other| {
+            other.offset < record.offset
+                && record.key.is_some()
+                && (other.key, other.output_partition()) == (record.key, record.output_partition())
+        });
+        ensure(passed.is_none(), "output order", || {
+            format!("the output of {record:?} passes that of {passed:?}")
+        })
+    }
+
+    pub(super) fn write(&mut self, record: &Record, is_current: bool) {
+        self.handle(record, is_current, true);
+        self.unwritten.remove(&record.id);
         self.write_count += 1;
         self.writes.insert(record.id, self.write_count);
     }
 
-    /// Returns true if the record's last run, under this assignment, has written pipelined outputs.
+    /// Returns true if the record's last run, under this assignment, has written outputs.
     pub(super) fn has_written(&self, record: &Record) -> bool {
         self.handled.contains(&record.id) && self.writes.contains_key(&record.id)
     }
@@ -193,16 +213,23 @@ impl Judge {
     /// Records that a record's earlier outputs no longer count, since it runs again or is given up.
     pub(super) fn forget_write(&mut self, record: &Record) {
         self.writes.remove(&record.id);
+        self.unwritten.remove(&record.id);
         self.successes
             .entry(record.id)
             .and_modify(|run| *run = LastRun::Void);
     }
 
-    /// Checks that a commit completes a prefix of each key, whose outputs were last written in order.
-    pub(super) fn check_pipelined_plan(&self, commit: &Commit, log: &Log) -> Check {
+    /// Checks that the committed outputs of each key were last written in order, in each output partition. With `is_prefix`,
+    /// the commit must also complete a prefix of each key.
+    pub(super) fn check_written_in_order(
+        &self,
+        commit: &Commit,
+        log: &Log,
+        is_prefix: bool,
+    ) -> Check {
         let completed = commit.completed(log);
-        // For each key: its first incomplete offset, and its latest write so far.
-        let mut keys = BTreeMap::<u8, (Option<i64>, usize)>::new();
+        // For each key: its first incomplete offset, and its latest write so far to each partition.
+        let mut keys = BTreeMap::<u8, (Option<i64>, [usize; 2])>::new();
         for (key, record) in log
             .records
             .iter()
@@ -212,9 +239,10 @@ impl Judge {
             if !completed.contains(&record.id) {
                 incomplete.get_or_insert(record.offset);
             } else if !self.restored.contains(&record.id) {
-                ensure(incomplete.is_none(), "order", || {
+                ensure(incomplete.is_none() || !is_prefix, "order", || {
                     format!("{record:?} is committed before offset {incomplete:?}")
                 })?;
+                let latest = &mut latest[usize::from(record.output_partition())];
                 let write = self.writes.get(&record.id).copied().unwrap_or(*latest);
                 ensure(write >= *latest, "last output", || {
                     format!("an older output of its key follows that of {record:?}")
@@ -227,6 +255,14 @@ impl Judge {
 
     pub(super) fn report(&mut self, id: u64) {
         self.reported.insert(id);
+    }
+
+    /// Checks that a record leaves its pipeline once, and only after its outputs are written.
+    pub(super) fn complete(&mut self, record: &Record) -> Check {
+        let is_due = self.reported.insert(record.id) && !self.unwritten.contains_key(&record.id);
+        ensure(is_due, "done", || {
+            format!("{record:?} is done twice, or early")
+        })
     }
 
     /// Checks a commit without a transaction when it is planned.

@@ -41,6 +41,11 @@ impl Record {
         self.class.is_some_and(|[class]| classes.contains(&class))
     }
 
+    /// A key's outputs go to two partitions, as with two output topics.
+    pub(super) fn output_partition(&self) -> u8 {
+        self.id.is_multiple_of(3).into()
+    }
+
     pub(super) fn tenant(&self) -> Option<&[u8]> {
         self.tenant.as_ref().map(|tenant| &tenant[..])
     }

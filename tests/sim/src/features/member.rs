@@ -1,13 +1,13 @@
 //! The simulated member: the real core, configured as the scenario says, and its work in flight.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{
-    AttemptError, CatchUp, Config, Core, DeadLetter, Epoch, ErrorKind, KeyDeferral, LaneNames,
-    Leases, LedgerSetup, PartitionSlot, PayloadAccessors, Pipelining, RouteSettings, Shape,
-    Timestamp,
+    AttemptError, CatchUp, Config, Core, DeadLetter, Epoch, ErrorKind, KeyDeferral, LaneIndex,
+    LaneNames, Leases, LedgerSetup, PartitionSlot, PayloadAccessors, Pipelining, RouteSettings,
+    Shape, Timestamp,
 };
 use keyway_offsets::Offset;
 
@@ -33,6 +33,10 @@ pub(super) struct Member {
     pub(super) runners: Vec<Runner<Record>>,
     pub(super) pool: Pool<Record>,
     pub(super) sends: Vec<Send>,
+    /// The lanes whose new sends the writer drops.
+    pub(super) rejected_lanes: BTreeSet<LaneIndex>,
+    /// True once a lane has continued behind its outputs, so that every success keeps its payload.
+    pub(super) has_run_ahead: bool,
     pub(super) dead_letters: Vec<DeadLetter<Record>>,
     pub(super) request: Option<Request>,
     /// The catch-up read in flight, with the assignment that requested it.
@@ -91,6 +95,8 @@ impl Member {
             runners: Vec::new(),
             pool: Pool::default(),
             sends: Vec::new(),
+            rejected_lanes: BTreeSet::new(),
+            has_run_ahead: false,
             dead_letters: Vec::new(),
             request: None,
             read: None,
@@ -155,10 +161,11 @@ fn core_config(scenario: &Scenario, kind: Kind, seed: u64) -> Config<Record> {
         routes: vec![route],
         lease: scenario.lease,
         first_transaction_bytes: seed.is_multiple_of(3).then_some(10),
-        pipelining: scenario.pipelines_outputs.then_some(Pipelining {
+        pipelining: Pipelining {
             is_skipped: |record| record.id % 5 == 0,
             take_skipped: |record| record.id % 5 == 0,
-        }),
+            reports_completions: true,
+        },
         ledger: scenario.remembers_failures.then_some(LedgerSetup {
             process: seed as u32,
             mark_blamed: |record, _| record,

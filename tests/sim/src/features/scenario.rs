@@ -65,7 +65,8 @@ pub(super) struct Scenario {
     /// The number of tenants; 0 for a route without.
     pub(super) tenants: u8,
     pub(super) remembers_failures: bool,
-    pub(super) pipelines_outputs: bool,
+    /// False if each lane waits for its outputs, as with a keyed handler.
+    pub(super) runs_ahead: bool,
     /// True if a record that fails takes its whole batch with it.
     pub(super) fails_batches: bool,
     /// True if calls report durations at which hot lanes and live partitions pass the ready queue.
@@ -118,11 +119,11 @@ impl Scenario {
             scenario.core.routes[0].retry.exhausted = Exhausted::Hold;
             scenario.output_rate = 900;
         }
-        // A rerun is shed only if its lane's writes are reordered, and it expires or is superseded meanwhile.
+        // A rerun is shed only if its output went to another partition than the rejected one, and it expires or is superseded meanwhile.
         let sheds = scenario
             .overload
             .is_some_and(|(its, _)| its.latest_wins || its.expiry.is_some());
-        if sheds && scenario.pipelines_outputs {
+        if sheds && scenario.runs_ahead {
             (scenario.send_weight, scenario.output_rate) = (1, 900);
             scenario.core.buffers.output_bytes = 1 << 20;
             scenario.fetch_weight = scenario.fetch_weight.max(40);
@@ -135,7 +136,7 @@ impl Scenario {
                     *weight = weight.div_ceil(8);
                 }
             }
-            scenario.faults.push((Fault::Resend, 20));
+            scenario.faults.push((Fault::RejectSlowly, 20));
         }
         scenario
     }
@@ -226,7 +227,7 @@ impl Scenario {
             gate_rate: if rng.chance(100) { 60 } else { 0 },
             tenants: rng.pick(&[0, 0, 0, 0, 0, 0, 0, 1, 2, 7]),
             remembers_failures: rng.chance(300),
-            pipelines_outputs: rng.chance(500) && !transactional,
+            runs_ahead: rng.chance(700) && !transactional,
             fails_batches: rng.chance(600),
             // A copy, so that seeds without this feature do not depend on its draw.
             has_slow_calls: rng.clone().chance(200),
@@ -256,10 +257,13 @@ impl Scenario {
 
     /// Returns true unless a feature rules out deferred keys.
     pub(super) fn has_key_offsets(&self) -> bool {
-        self.gate_rate == 0
-            && !self.core.routes[0]
-                .batch
-                .is_some_and(|batch| batch.same_lane)
+        self.gate_rate == 0 && !self.has_same_lane_batches()
+    }
+
+    pub(super) fn has_same_lane_batches(&self) -> bool {
+        self.core.routes[0]
+            .batch
+            .is_some_and(|batch| batch.same_lane)
     }
 
     pub(super) fn has_holds(&self) -> bool {

@@ -31,8 +31,8 @@ pub(super) enum Fault {
     /// Lets only a few more records start, or lifts that limit.
     LimitStarts,
     PassTime,
-    /// Delays a pipelined output until the later ones of its lane are written.
-    Resend,
+    /// Rejects an output after later ones of its lane are written to another partition.
+    RejectSlowly,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -154,7 +154,7 @@ impl World {
             Step::Finish(runner) => self.finish(runner),
             Step::Report(runner) => self.report(runner),
             Step::Collect => self.collect(),
-            Step::Send => self.send(),
+            Step::Send => self.send()?,
             Step::WriteDeadLetter => self.write_dead_letter(),
             Step::Commit => self.advance_commit()?,
             Step::EndRevoke(slot) => self.advance_revoke(slot)?,
@@ -358,7 +358,7 @@ impl World {
                 let records = self.rng.pick(&[0, 3, 20, 1_000]);
                 self.limit_starts(records)?;
             }
-            Fault::Resend => self.resend(),
+            Fault::RejectSlowly => self.reject_slowly()?,
             Fault::PassTime => {
                 self.now = self
                     .now

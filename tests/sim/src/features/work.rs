@@ -11,7 +11,6 @@ use super::Event;
 use super::log::Record;
 use super::scenario::Kind;
 use super::world::{ROUTE, World};
-use super::writes::Send;
 use crate::driver::{Check, ensure};
 use crate::runner::Runner;
 
@@ -39,10 +38,10 @@ impl World {
                 Action::Crash(event) => self.check_crash_event(event)?,
                 Action::Pause(slot) => self.member.assignment(slot).is_paused = true,
                 Action::Resume(slot) => self.member.assignment(slot).is_paused = false,
-                Action::Send(sending) => self.member.sends.push(Send {
-                    sending,
-                    is_overtaken: false,
-                }),
+                Action::Send(sending) => self.queue_send(sending),
+                Action::Completed { at, payload, .. } => {
+                    self.partitions[at.slot.index()].judge.complete(&payload)?;
+                }
                 Action::WriteDeadLetter(letter) => {
                     self.partitions[letter.at.slot.index()]
                         .judge
@@ -182,10 +181,8 @@ impl World {
             None => drop(runner.take_from(&mut member.pool, &member.leases, 0, self.now)),
         }
         let may_rerun = self.scenario.is_transactional()
-            || self.scenario.pipelines_outputs
-            || self.scenario.core.routes[0]
-                .batch
-                .is_some_and(|batch| batch.same_lane);
+            || self.scenario.runs_ahead
+            || self.scenario.has_same_lane_batches();
         let mut ahead = Vec::new();
         for task in runner.running.iter_mut().flat_map(|call| &mut call.tasks) {
             task.payload
@@ -254,7 +251,7 @@ impl World {
     fn verdict(&mut self, payload: Record) -> Verdict<Record> {
         let is_transactional = self.scenario.is_transactional();
         let (update, bytes) = (None, 10);
-        let is_pipelined = self.scenario.pipelines_outputs;
+        let is_pipelined = self.member.has_run_ahead;
         let without_outputs = |verdict| {
             if is_pipelined {
                 Verdict::Staged {
@@ -282,8 +279,11 @@ impl World {
                 _ => Verdict::failed(payload, self.rng.chance(500).then_some(Duration::ZERO)),
             };
         }
+        // Now and then an output's topic has not acknowledged one yet.
+        let runs_ahead = payload.has_outputs && self.scenario.runs_ahead && self.rng.chance(900);
+        self.member.has_run_ahead |= runs_ahead;
         match payload.has_outputs {
-            true if is_transactional || is_pipelined => Verdict::Staged {
+            true if is_transactional || runs_ahead => Verdict::Staged {
                 payload,
                 update,
                 bytes,
@@ -329,10 +329,15 @@ impl World {
             // With transactions, some records give up their payload, as skipped ones do, and stay staged behind a rollback.
             let is_final =
                 is_transactional && matches!(verdict, Verdict::Done) && payload.id % 3 > 0;
-            if !is_final
-                && matches!(verdict, Verdict::Done)
-                && (is_transactional || results.iter().any(closes_lane))
-            {
+            let awaits_outputs = |its: &TaskResult<_>| {
+                closes_lane(its) && matches!(its.verdict, Verdict::Outputs { .. })
+            };
+            let keeps_payload = match verdict {
+                Verdict::Done => !is_final && (is_transactional || results.iter().any(closes_lane)),
+                Verdict::Skipped => results.iter().any(awaits_outputs),
+                _ => false,
+            };
+            if keeps_payload {
                 verdict = Verdict::Staged {
                     payload,
                     update: None,

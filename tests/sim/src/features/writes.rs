@@ -1,24 +1,38 @@
 //! Outputs and dead letters that are written outside transactions.
+//!
+//! Like the engine's writer, each output partition is written in order, and a rejection drops the later unsent outputs of its
+//! lane until a send shows that the core knows of it.
 
 use std::time::Duration;
 
-use keyway_core::{Acknowledged, Sending, TaskRef};
+use keyway_core::{Sending, TaskRef};
 
 use super::Event;
 use super::log::Record;
+use super::scenario::Kind;
 use super::world::World;
-
-/// The min sends of a lane in a resend: one is overtaken, the next runs again, and the third supersedes that.
-const RESENT_SENDS: usize = 3;
+use crate::driver::Check;
 
 /// Longer than the shortest expiry.
-const RESEND_TIME: Duration = Duration::from_millis(250);
+const SLOW_REJECTION_TIME: Duration = Duration::from_millis(250);
 
-/// A record's outputs on their way to the broker.
+/// A record's outputs, until the core has their response.
 pub(super) struct Send {
-    pub(super) sending: Sending<Record>,
-    /// True if later outputs of its lane were written meanwhile.
-    pub(super) is_overtaken: bool,
+    sending: Sending<Record>,
+    state: SendState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SendState {
+    Queued,
+    Rejected,
+    Dropped,
+}
+
+impl Send {
+    fn partition(&self) -> u8 {
+        self.sending.payload.output_partition()
+    }
 }
 
 impl World {
@@ -37,94 +51,119 @@ impl World {
         }
     }
 
-    /// Answers the oldest sends. A pipelined one may be resent, and so be passed by later ones.
-    pub(super) fn send(&mut self) {
-        let mut acks = Vec::new();
-        // Otherwise the judge would expect a record in a commit that was planned before its acknowledgement.
-        let max = if self.scenario.pipelines_outputs {
-            3
-        } else {
-            1
-        };
-        for _ in 0..self.rng.between(1, max).min(self.member.sends.len()) {
-            let is_reordered =
-                self.scenario.pipelines_outputs && self.has_faults && self.rng.chance(400);
-            let index = if is_reordered {
-                self.rng.below(self.member.sends.len())
-            } else {
-                0
-            };
-            self.respond(index, &mut acks);
+    pub(super) fn queue_send(&mut self, sending: Sending<Record>) {
+        let (at, rejected_lanes) = (sending.at, &mut self.member.rejected_lanes);
+        if !sending.follows && !sending.held_back {
+            rejected_lanes.remove(&at.lane);
         }
-        self.member.core.outputs_written(acks, self.now);
+        let state = if sending.held_back || rejected_lanes.contains(&at.lane) {
+            SendState::Dropped
+        } else {
+            SendState::Queued
+        };
+        if !sending.held_back && self.is_current(&at) {
+            let judge = &mut self.partitions[at.slot.index()].judge;
+            judge.expect_write(&sending.payload);
+        }
+        self.member.sends.push(Send { sending, state });
     }
 
-    /// Responds to all sends of a lane that has several, the newest first, after the time that a resend takes. The oldest
-    /// send's key gets another record, which lengthens its pipeline or supersedes a rerun.
-    pub(super) fn resend(&mut self) {
-        if let Some(record) = self.member.sends.first().map(|send| send.sending.payload) {
-            self.append(record.slot, record.key);
-        }
-        let lanes = Vec::from_iter(self.member.sends.iter().map(|send| send.sending.at.lane));
-        let Some(first) = (0..lanes.len()).find(|at| {
-            lanes[*at..]
-                .iter()
-                .filter(|lane| **lane == lanes[*at])
-                .count()
-                >= RESENT_SENDS
-        }) else {
-            return;
-        };
-        self.now = self.now.after(RESEND_TIME);
+    /// Advances a few sends: the oldest, or with faults any whose partition has no earlier one queued.
+    pub(super) fn send(&mut self) -> Check {
         let mut acks = Vec::new();
-        for index in (0..lanes.len())
-            .rev()
-            .filter(|at| lanes[*at] == lanes[first])
+        for _ in 0..self.rng.between(1, 3).min(self.member.sends.len()) {
+            let mut index = 0;
+            if self.has_faults && self.rng.chance(400) {
+                let chosen = self.rng.below(self.member.sends.len());
+                index = self.first_queued_beside(chosen).unwrap_or(chosen);
+            }
+            self.advance_send(index, &mut acks)?;
+        }
+        self.member.core.outputs_written(acks, self.now);
+        if self.has_faults && self.rng.chance(30) {
+            let sends = self.member.sends.iter().map(|send| send.sending.at);
+            self.member.core.outputs_backlogged(&Vec::from_iter(sends));
+        }
+        Ok(())
+    }
+
+    /// Returns the first queued send of this one's partition, unless this one only waits for its response.
+    fn first_queued_beside(&self, index: usize) -> Option<usize> {
+        let sends = &self.member.sends;
+        let own = Some(&sends[index]).filter(|own| own.state == SendState::Queued)?;
+        sends
+            .iter()
+            .position(|send| send.state == SendState::Queued && send.partition() == own.partition())
+    }
+
+    /// Writes the outputs of the other partitions, and only then rejects the oldest send. Its key gets another record, which
+    /// lengthens its pipeline or supersedes a rerun.
+    pub(super) fn reject_slowly(&mut self) -> Check {
+        let Some(oldest) = self
+            .member
+            .sends
+            .first()
+            .filter(|send| send.state == SendState::Queued)
+        else {
+            return Ok(());
+        };
+        let (record, partition) = (oldest.sending.payload, oldest.partition());
+        self.append(record.slot, record.key);
+        let is_elsewhere =
+            |send: &Send| send.state == SendState::Queued && send.partition() != partition;
+        let mut acks = Vec::new();
+        while let Some(index) = self.member.sends.iter().position(is_elsewhere) {
+            self.advance_send(index, &mut acks)?;
+        }
+        if !acks.is_empty() && self.member.sends[0].state == SendState::Queued {
+            self.now = self.now.after(SLOW_REJECTION_TIME);
+            self.reject(0);
+        }
+        self.member.core.outputs_written(acks, self.now);
+        Ok(())
+    }
+
+    /// Rejects a queued send or adds it to `acks`, or else reports its failure to the core.
+    fn advance_send(&mut self, index: usize, acks: &mut Vec<Sending<Record>>) -> Check {
+        let send = &self.member.sends[index];
+        let record = send.sending.payload;
+        if send.state == SendState::Queued && self.fails_write(&record, 1) {
+            self.reject(index);
+            return Ok(());
+        }
+        let Send { sending, state } = self.member.sends.remove(index);
+        match state {
+            SendState::Dropped => self.member.core.outputs_not_sent(sending, self.now),
+            SendState::Rejected => self.member.core.outputs_failed(sending, self.now),
+            SendState::Queued => {
+                let is_current = self.is_current(&sending.at);
+                let judge = &mut self.partitions[sending.at.slot.index()].judge;
+                if is_current && self.member.kind != Kind::Unordered {
+                    judge.check_write(&record)?;
+                }
+                judge.write(&record, is_current);
+                acks.push(sending);
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects a send, and drops the later ones of its lane. Those of another partition may be in flight, and so are written.
+    fn reject(&mut self, index: usize) {
+        let send = &mut self.member.sends[index];
+        send.state = SendState::Rejected;
+        let (lane, partition) = (send.sending.at.lane, send.partition());
+        self.member.rejected_lanes.insert(lane);
+        let later = self.member.sends[index..].iter_mut();
+        for later in
+            later.filter(|its| its.sending.at.lane == lane && its.state == SendState::Queued)
         {
-            self.respond(index, &mut acks);
-        }
-        self.member.core.outputs_written(acks, self.now);
-    }
-
-    /// Reports the failure of a send, or adds it to `acks`.
-    fn respond(&mut self, index: usize, acks: &mut Vec<Acknowledged<Record>>) {
-        let Send {
-            sending,
-            is_overtaken,
-        } = self.member.sends.remove(index);
-        let is_alike = |other: &Send| other.sending.at.lane == sending.at.lane;
-        if sending.held_back {
-            self.member.core.outputs_not_sent(sending, self.now);
-        } else if self.fails_write(&sending.payload, 1) {
-            let has_successor =
-                self.scenario.pipelines_outputs && self.member.sends[index..].iter().any(is_alike);
-            self.coverage
-                .hit_many(Event::PipelineRewound, has_successor.into());
-            // Like the engine's writer, which does not send the outputs that are queued behind failed ones.
-            for later in &mut self.member.sends[index..] {
-                later.sending.held_back |= !self.scenario.pipelines_outputs && is_alike(later);
-            }
-            self.member.core.outputs_failed(sending, self.now);
-        } else {
-            for earlier in self.member.sends[..index]
-                .iter_mut()
-                .filter(|other| is_alike(other))
-            {
-                earlier.is_overtaken = true;
-            }
-            self.coverage
-                .hit_many(Event::OutputOvertaken, is_overtaken.into());
-            if self.scenario.pipelines_outputs {
-                self.partitions[sending.at.slot.index()]
-                    .judge
-                    .write_pipelined(&sending.payload);
+            if later.partition() == partition || self.rng.chance(500) {
+                later.state = SendState::Dropped;
+                self.coverage.hit(Event::OutputDropped);
             } else {
-                self.written(&sending.at, &sending.payload);
+                self.coverage.hit(Event::OutputElsewhere);
             }
-            acks.push(Acknowledged {
-                sending,
-                is_overtaken,
-            });
         }
     }
 

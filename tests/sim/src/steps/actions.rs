@@ -62,7 +62,7 @@ pub(super) fn execute_actions(world: &mut World, index: usize) -> Check {
                 })?;
                 world.coverage.hit(Event::Resumed);
             }
-            Action::OnHold { .. } => {}
+            Action::OnHold { .. } | Action::Completed { .. } => {}
             Action::Skipped(at, payload) => {
                 ensure(payload.offset == at.offset.get(), "dispatch", || {
                     format!("{at:?} is skipped with the payload of another record")

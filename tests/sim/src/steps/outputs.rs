@@ -1,9 +1,9 @@
 //! The steps of outputs: the core requests a send, which is acknowledged or fails.
 //!
-//! Outputs count as written when they are acknowledged, so their record is finished only then. Within a lane they are
-//! sent one record at a time, as the engine's writer does.
+//! Outputs count as written when they are acknowledged, so their record is finished only then. Each lane waits for that,
+//! as with a keyed handler. Lanes that run ahead are in [the simulation of all features](crate::features).
 
-use keyway_core::{Acknowledged, Sending, TaskRef, Timestamp};
+use keyway_core::{Sending, TaskRef, Timestamp};
 
 use super::Step;
 use super::actions::execute_actions;
@@ -127,11 +127,7 @@ pub(super) fn acknowledge(world: &mut World, m: usize, index: usize) -> Check {
         assignment.finish(offset);
         assignment.complete(offset);
     }
-    let ack = Acknowledged {
-        sending,
-        is_overtaken: false,
-    };
-    member.core.outputs_written([ack], now);
+    member.core.outputs_written([sending], now);
     execute_actions(world, m)
 }
 

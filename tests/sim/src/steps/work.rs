@@ -195,7 +195,20 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
         let end = if whole || (is_cancelled && world.rng.chance(500)) {
             Outcome::Failed(None)
         } else {
-            draw_outcome(world)
+            let is_closed =
+                |its: &TaskResult<_>| its.at.lane == task.at.lane && its.verdict.closes_lane();
+            // The model has no pipelines, in which a failure would wait for the earlier records of its lane.
+            let may_wait = rates.outputs > 0
+                && !world.scenario.transactional()
+                && results.iter().any(is_closed);
+            match draw_outcome(world) {
+                Outcome::Failed(_) | Outcome::GiveUp | Outcome::DeadLetter | Outcome::Stop
+                    if may_wait =>
+                {
+                    Outcome::Done
+                }
+                outcome => outcome,
+            }
         };
         record_outcome(world, m, &task, call.number, end);
         results.push(result(task, end, &world.scenario));
