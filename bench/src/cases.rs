@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use self::causal::{causal_case, coordinator_cases, requests_case, two_members_case};
 use self::outputs::{
-    backlog_case, distant_transactions_case, exactly_once_case, filter_case, fold_case,
-    output_cases, output_latency_case, produce_costs_case, replicated_transactions_case,
-    restore_case, sustained_transactions_case, transform_case, varied_output_cases,
+    backlog_case, distant, distant_transactions_case, exactly_once_case, filter_case, fold_case,
+    output_cases, output_latency_case, produce_costs_cases, replicated, restore_case,
+    sustained_transactions_case, transform_case, varied_output_cases,
 };
 use crate::contender::{Contender, Work};
 use crate::topics::{CauseKind, Load};
@@ -48,7 +48,7 @@ pub enum Section {
     AtLeastOnce,
     /// The latency from an input's producer to its output's reader.
     OutputLatency,
-    /// The requests and stored bytes of a steady flow of outputs.
+    /// The CPU time, latency, requests and stored bytes of a steady flow of outputs.
     ProduceCosts,
     /// Outputs in transactions.
     ExactlyOnce,
@@ -95,8 +95,6 @@ pub struct Setup {
     pub cluster: ClusterKind,
     /// The partitions of the output topic, if they differ from [`PARTITIONS`](crate::topics::PARTITIONS).
     pub output_partitions: Option<i32>,
-    /// Fewer records with the same keys, for the contenders whose keys wait for each acknowledgement.
-    pub short_load: Option<Load>,
 }
 
 /// The brokers of a case.
@@ -113,12 +111,6 @@ pub enum ClusterKind {
 }
 
 impl Case {
-    /// Returns the records that this contender reads.
-    pub fn load_for(&self, contender: Contender) -> Load {
-        let short = self.setup.short_load.filter(|_| contender.waits_for_acks());
-        short.unwrap_or(self.load)
-    }
-
     /// Returns the seconds that are measured of a steady state; `None` if a run handles all records.
     pub fn seconds(&self) -> Option<u64> {
         match self.section {
@@ -134,9 +126,8 @@ impl Case {
 
     /// Returns true if each contender has outputs.
     pub fn has_outputs(&self) -> bool {
-        use Contender::{AtLeastOnce, Pipelined, Transactional};
         let produces =
-            |it: &Contender| matches!(it.with_defaults(), AtLeastOnce | Pipelined | Transactional);
+            |it: &Contender| matches!(it, Contender::AtLeastOnce | Contender::Transactional);
         let is_output_section = matches!(
             self.section,
             Section::AtLeastOnce | Section::OutputLatency | Section::ProduceCosts
@@ -145,10 +136,12 @@ impl Case {
     }
 
     /// Returns true if the producers' start is left out. It is timed where the first second is not typical for other reasons too:
-    /// while cold keys pass a hot one, and while distant transactions grow.
+    /// while cold keys pass a hot one, and while distant transactions grow. The command reports only its whole run.
     pub fn warms_up(&self) -> bool {
         match self.section {
-            Section::AtLeastOnce => !self.load.is_skewed(),
+            Section::AtLeastOnce => {
+                !self.load.is_skewed() && !self.contenders.contains(&Contender::Command)
+            }
             Section::ExactlyOnce => self.round_trip.is_zero(),
             Section::Stages => !matches!(self.load, Load::Changelog { .. }),
             _ => false,
@@ -230,16 +223,14 @@ pub fn all(records: u64) -> Vec<Case> {
         large_records_case(10, records / 30),
         large_records_case(100, records / 300),
     ]);
-    cases.extend(
-        [0, 10]
-            .into_iter()
-            .flat_map(|millis| output_cases(millis, records)),
-    );
+    cases.extend(output_cases(records));
+    cases.extend(output_cases(records).map(distant));
     cases.extend(varied_output_cases(records));
+    cases.extend(output_cases(records / 2).map(replicated));
+    cases.push(replicated(exactly_once_case(records / 2)));
+    cases.extend(produce_costs_cases());
     cases.extend([
         output_latency_case(),
-        produce_costs_case(),
-        replicated_transactions_case(records),
         exactly_once_case(records * 2),
         backlog_case(records / 5),
         distant_transactions_case(records / 2),

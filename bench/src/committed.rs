@@ -1,18 +1,18 @@
 //! Measures a transactional contender by its group's committed offsets, so that a record counts only once its
 //! transaction has committed. The measured time begins and ends at a commit, and so holds whole transactions.
 
-use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use keyway_tests::cluster::Cluster;
-use keyway_tests::{cpu_time, wait};
+use keyway_tests::wait;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 
-use crate::contender::{Measurement, Task, peak_memory};
+use crate::contender::{Measurement, Task};
 use crate::entrant::Process;
 use crate::topics::PARTITIONS;
+use crate::verify::read_first_outputs;
 
 /// The time after the first commit in which Keyway's transactions grow to their full size.
 const WARM_UP: Duration = Duration::from_secs(5);
@@ -37,13 +37,14 @@ pub struct Commit {
 }
 
 /// Follows the commits of a running contender for the warm-up and the measured time, or until the records end.
+/// Then verifies the outputs of the committed records.
 pub(crate) fn measure(
     cluster: &Cluster,
     task: &Task,
     mut process: Process,
 ) -> Result<Measurement, String> {
     let reader = commit_reader(cluster, &task.group)?;
-    let (start, pid) = (Instant::now(), process.0.id().to_string());
+    let start = Instant::now();
     let mut commits: Vec<Commit> = Vec::new();
     while !is_complete(&commits, task.records) {
         thread::sleep(POLL_INTERVAL);
@@ -51,19 +52,25 @@ pub(crate) fn measure(
         let records = committed_records(&reader, &task.topic)?;
         let last = commits.last();
         if records > last.map_or(0, |last| last.records) {
-            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
             commits.push(Commit {
                 time: start.elapsed(),
                 records,
-                cpu: cpu_time::parse(&stat).unwrap_or_default(),
+                cpu: process.cpu_time(),
             });
         } else if start.elapsed() > last.map_or(Duration::ZERO, |last| last.time) + COMMIT_TIMEOUT {
             return Err(format!("nothing was committed for {COMMIT_TIMEOUT:?}"));
         }
     }
-    let measured = after_warm_up(&commits);
+    let (measured, peak_bytes) = (after_warm_up(&commits), process.peak_memory());
+    drop(process);
+    let (output, count) = (
+        task.output.as_deref(),
+        commits.last().map_or(0, |last| last.records),
+    );
+    let output = output.ok_or("the contender has no outputs")?;
+    read_first_outputs(cluster.client(), output, task, count, || false, drop)?;
     Ok(Measurement {
-        peak_bytes: peak_memory(&pid).unwrap_or_default(),
+        peak_bytes,
         ..measured.ok_or("the records ended during the warm-up: raise --records")?
     })
 }

@@ -4,19 +4,19 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use keyway_tests::cluster::Cluster;
-use keyway_tests::java;
 use keyway_tests::proxy::Proxy;
+use keyway_tests::{cpu_time, java};
 use serde::{Deserialize, Serialize};
 
 use crate::cases::{Case, Section};
-use crate::contender::{Contender, Measurement, STAGE, Task, Work};
+use crate::contender::{Contender, Measurement, STAGE, Task, Work, peak_memory};
 use crate::topics::{self, COMPACTED, Load};
 use crate::verify::read_outputs;
-use crate::{bound, committed, coordinator, libraries, output_latency, service};
+use crate::{bound, committed, coordinator, libraries, output_latency, rivals, service};
 
 /// The timeout of one run.
 pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -56,6 +56,17 @@ pub struct RunOptions {
 pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
+    /// Returns the CPU time so far; zero without `/proc`.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id())).unwrap_or_default();
+        cpu_time::parse(&stat).unwrap_or_default()
+    }
+
+    /// Returns the peak resident memory in bytes; 0 without `/proc`.
+    pub(crate) fn peak_memory(&self) -> u64 {
+        peak_memory(&self.0.id().to_string()).unwrap_or_default()
+    }
+
     pub(crate) fn check_running(&mut self) -> Result<(), String> {
         match self.0.try_wait().map_err(|error| error.to_string())? {
             None => Ok(()),
@@ -195,10 +206,7 @@ impl Entrant {
             Work::Http(0) => Work::Http(service::port()),
             work => work,
         };
-        let (group, records) = (
-            cluster.unique("contender"),
-            case.load_for(self.contender).records(),
-        );
+        let (group, records) = (cluster.unique("contender"), case.load.records());
         let mut task = Task {
             at_once: case.at_once,
             seconds: case.seconds(),
@@ -214,6 +222,9 @@ impl Entrant {
                 work,
             )
         };
+        let tuned = rivals::properties(self.contender, options.capacity);
+        task.properties
+            .extend(tuned.iter().map(|&it| it.to_owned()));
         if matches!(case.section, Section::OutputLatency | Section::ProduceCosts) {
             task.topic = topics::create_empty(cluster, "live", &[]);
         }

@@ -51,7 +51,7 @@ impl Section {
             Section::LargeRecords => "Large records",
             Section::AtLeastOnce => "Outputs, at least once",
             Section::OutputLatency => "Latency up to the output",
-            Section::ProduceCosts => "Produce requests",
+            Section::ProduceCosts => "Outputs at a steady rate",
             Section::ExactlyOnce => "Exactly once",
             Section::SustainedExactlyOnce => "Exactly once, sustained",
             Section::Stages => "Stages",
@@ -122,14 +122,16 @@ impl Section {
             Section::AtLeastOnce => {
                 "One output for each record. The loop waits for all acknowledgements and commits every second. The queues \
                  and sharded tasks wait for none, so a crash loses outputs. Timed from the end of a warm-up of one second, or with Zipf keys \
-                 from the first record, until the last output is acknowledged. A consumer then verifies that each exists once."
+                 from the first record, until the last output is acknowledged. `keyway run` is timed from its assignment until its exit, and its \
+                 loop from the first record. A consumer then verifies that each output exists once, and in the order of its key."
             }
             Section::OutputLatency => {
                 "Microseconds from an input's producer to a `read_committed` reader of its output, at half of the full rate, over four \
                  seconds. They include the handler's wait. The queues produce with `linger.ms=1`, and transactions commit every 100 ms."
             }
             Section::ProduceCosts => {
-                "A no-op with an output for each record. A proxy counts the requests, and the bytes in which the broker serves the outputs."
+                "A no-op with an output for each record, over four seconds. The latency is that from an input's producer to a reader of its \
+                 output. A proxy counts the requests, and the bytes in which the broker serves the outputs."
             }
             Section::ExactlyOnce => {
                 "Timed from the end of a warm-up of one second, or with a distant broker from the first record, until the last \
@@ -138,7 +140,7 @@ impl Section {
             }
             Section::SustainedExactlyOnce => {
                 "Ten seconds from one commit to another, after a warm-up of five in which Keyway's transactions grow to their \
-                 full size. The records are counted by the group's committed offsets."
+                 full size. The records are counted by the group's committed offsets, and a consumer then verifies their outputs."
             }
             Section::Stages => {
                 "A fold stores each record's value as its key's state. The baseline is a plain handler with one \
@@ -193,7 +195,7 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
                 results.rounds()
             ),
         );
-        for (index, (entrant, rounds)) in results.entrants.iter().enumerate() {
+        for (index, (_, rounds)) in results.entrants.iter().enumerate() {
             let metric = |metric: Metric| {
                 let quartiles = results
                     .quartiles(index, metric)
@@ -240,11 +242,6 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
                     with_separators(calls.median.round() as u64)
                 )
             });
-            let load = Some(results.case.load_for(entrant.contender));
-            let short = load.filter(|load| *load != results.case.load);
-            let short = short.map_or(String::new(), |load| {
-                format!(" ({} records)", with_separators(load.records()))
-            });
             let peak = results.quartiles(index, |measured| measured.peak_bytes as f64 / 1e6);
             let peak = peak.filter(|peak| peak.median > 0.0);
             let peak = peak.map_or(String::new(), |peak| format!("{:.0}", peak.median));
@@ -252,7 +249,7 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
             write_line(
                 text,
                 format_args!(
-                    "| {}{calls}{short}{held}{full}{downloaded} | {rate} | {cpu} | {peak} |",
+                    "| {}{calls}{held}{full}{downloaded} | {rate} | {cpu} | {peak} |",
                     results.title(index)
                 ),
             );
@@ -261,9 +258,9 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
 }
 
 /// The heading and the value of each column of a table of requests.
-type RequestColumns = [(&'static str, Metric); 3];
+type RequestColumns = &'static [(&'static str, Metric)];
 
-const COORDINATOR_COLUMNS: RequestColumns = [
+const COORDINATOR_COLUMNS: RequestColumns = &[
     ("records/s", Measurement::rate),
     ("a member's commits/s", |measured| {
         measured.requests.map_or(f64::NAN, |it| it.commits)
@@ -273,8 +270,15 @@ const COORDINATOR_COLUMNS: RequestColumns = [
     }),
 ];
 
-const PRODUCE_COLUMNS: RequestColumns = [
+const PRODUCE_COLUMNS: RequestColumns = &[
     ("records/s", Measurement::rate),
+    ("CPU for a record, ns", Measurement::cpu),
+    ("p50, µs", |measured| {
+        measured.since_produced.map_or(f64::NAN, |it| it[0])
+    }),
+    ("p99, µs", |measured| {
+        measured.since_produced.map_or(f64::NAN, |it| it[1])
+    }),
     ("Produce requests/s", |measured| {
         measured
             .produce
@@ -288,12 +292,13 @@ const PRODUCE_COLUMNS: RequestColumns = [
 ];
 
 fn write_request_table(text: &mut String, compared: &[&CaseResults], columns: RequestColumns) {
-    let headings = columns.map(|(heading, _)| heading).join(" | ");
-    write_line(text, format_args!("| | {headings} |\n|---|---:|---:|---:|"));
+    let headings = Vec::from_iter(columns.iter().map(|(heading, _)| *heading)).join(" | ");
+    let [alignments, blanks] = ["---:|", " |"].map(|cell| cell.repeat(columns.len()));
+    write_line(text, format_args!("| | {headings} |\n|---|{alignments}"));
     for results in compared {
-        write_line(text, format_args!("| **{}** | | | |", results.case.title));
+        write_line(text, format_args!("| **{}** |{blanks}", results.case.title));
         for (index, (entrant, _)) in results.entrants.iter().enumerate() {
-            let cells = columns.map(|(_, metric)| {
+            let cells = columns.iter().map(|(_, metric)| {
                 let quartiles = results.quartiles(index, metric);
                 quartiles.map_or("failed".to_owned(), |it| match results.rounds() {
                     1 => with_separators(it.median.round() as u64),
@@ -302,7 +307,11 @@ fn write_request_table(text: &mut String, compared: &[&CaseResults], columns: Re
             });
             write_line(
                 text,
-                format_args!("| {} | {} |", entrant.title(), cells.join(" | ")),
+                format_args!(
+                    "| {} | {} |",
+                    entrant.title(),
+                    Vec::from_iter(cells).join(" | ")
+                ),
             );
         }
     }

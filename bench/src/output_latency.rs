@@ -1,5 +1,7 @@
-//! Measures the latency from an input's producer to its output's reader, at a steady rate. Both run in this process.
+//! Measures the latency from an input's producer to its output's reader, which both run in this process, and the
+//! contender's CPU time, at a steady rate.
 
+use std::cell::RefCell;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -26,7 +28,7 @@ const KEYS: u64 = 10_000;
 pub(crate) fn measure(
     cluster: &Cluster,
     task: &Task,
-    mut process: Process,
+    process: Process,
 ) -> Result<Measurement, String> {
     let output = task
         .output
@@ -34,25 +36,34 @@ pub(crate) fn measure(
         .ok_or("the contender has no outputs")?;
     let per_second = task.records / SECONDS;
     let (started, has_started) = mpsc::channel();
-    let mut arrivals = Vec::new();
+    let (mut arrivals, mut warm_cpu) = (Vec::new(), Duration::ZERO);
+    let process = RefCell::new(process);
     let (sent, read) = thread::scope(|scope| {
         let sender = scope.spawn(move || send(cluster, task, per_second, &has_started));
-        let (arrivals, has_ended) = (&mut arrivals, || process.check_running().is_err());
+        let (arrivals, warm_cpu, process) = (&mut arrivals, &mut warm_cpu, &process);
+        let has_ended = || process.borrow_mut().check_running().is_err();
         let read = read_outputs(cluster.client(), output, task, has_ended, move |number| {
             arrivals.push((number, Instant::now()));
             if arrivals.len() as u64 == FIRST_RECORDS {
                 let _ = started.send(());
             }
+            if arrivals.len() as u64 == per_second {
+                *warm_cpu = process.borrow().cpu_time();
+            }
         });
         (sender.join().expect("no panic"), read)
     });
     read?;
+    let process = process.into_inner();
+    let cpu = process.cpu_time().saturating_sub(warm_cpu);
     arrivals.retain(|(number, _)| *number >= per_second);
     let micros = |&(number, at): &(u64, Instant)| (at - sent[number as usize]).as_secs_f64() * 1e6;
     let (_, end) = arrivals.last().ok_or("too few records: raise --records")?;
     Ok(Measurement {
         records: arrivals.len() as u64,
         nanos: (*end - sent[per_second as usize]).as_nanos() as u64,
+        cpu_nanos: cpu.as_nanos() as u64,
+        peak_bytes: process.peak_memory(),
         since_produced: percentiles(arrivals.iter().map(micros)),
         ..Measurement::default()
     })

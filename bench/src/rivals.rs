@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cases::{Case, with_separators};
+use crate::cases::{Case, Section, with_separators};
 use crate::contender::{CONCURRENCY, Contender, MAX_QUEUED};
 
 /// One run with a value of a rival's setting.
@@ -16,7 +16,32 @@ pub struct Trial {
     pub rate: f64,
 }
 
-/// Returns the values to try for [`Task::capacity`](crate::contender::Task::capacity).
+/// The client properties of a loop with outputs, whose setting is an index into this list. Small fetches stay in the CPU's
+/// cache. Larger ones only help with a distant broker.
+const LOOP_PROPERTIES: [&[&str]; 3] = [
+    &["linger.ms=5"],
+    &["linger.ms=50"],
+    &[
+        "linger.ms=20",
+        "queued.min.messages=100000",
+        "fetch.max.bytes=52428800",
+    ],
+];
+
+fn is_output_loop(contender: Contender) -> bool {
+    matches!(
+        contender,
+        Contender::OutputLoop | Contender::TransactionLoop
+    )
+}
+
+/// Returns the client properties that belong to a value of a rival's setting.
+pub(crate) fn properties(contender: Contender, capacity: Option<u32>) -> &'static [&'static str] {
+    let index = capacity.filter(|_| is_output_loop(contender));
+    index.map_or(&[], |index| LOOP_PROPERTIES[index as usize])
+}
+
+/// Returns the values to try for [`Task::capacity`](crate::contender::Task::capacity), or for [`properties`].
 pub(crate) fn capacities(contender: Contender, case: &Case) -> Vec<u32> {
     let at_once = case.at_once.unwrap_or(CONCURRENCY);
     match contender {
@@ -27,7 +52,10 @@ pub(crate) fn capacities(contender: Contender, case: &Case) -> Vec<u32> {
         Contender::Prosody => vec![at_once.max(64), 2_048, 8_192, MAX_QUEUED as u32],
         // With 0, the buffer's size follows the concurrency.
         Contender::Java => vec![0, 10_000, MAX_QUEUED as u32],
-        _ => Vec::new(),
+        // The producer sets the rate of a steady flow.
+        _ if !is_output_loop(contender) || case.section == Section::ProduceCosts => Vec::new(),
+        _ if case.round_trip.is_zero() => vec![0, 1],
+        _ => vec![0, 1, 2],
     }
 }
 
@@ -52,6 +80,9 @@ pub(crate) fn setting(contender: Contender, case: &Case, trials: &[Trial]) -> Op
     Some(match contender {
         Contender::Ruststream => format!("{value} lanes"),
         Contender::Prosody => format!("`max_uncommitted` of {value}"),
+        _ if is_output_loop(contender) => {
+            format!("`{}`", properties(contender, Some(capacity)).join("`, `"))
+        }
         _ if capacity == 0 => "default buffer".to_owned(),
         _ => format!("`messageBufferSize` of {value}"),
     })

@@ -8,7 +8,7 @@ use keyway_tests::cluster::{Cluster, Config, TlsCluster};
 use serde::{Deserialize, Serialize};
 
 use crate::cases::{Case, ClusterKind};
-use crate::contender::{Contender, Measurement};
+use crate::contender::{Contender, Measurement, Work};
 use crate::entrant::{Entrant, RunOptions};
 use crate::quartiles::Quartiles;
 use crate::rivals::{self, Trial};
@@ -77,7 +77,7 @@ impl Plan {
         let entrants = entrants(case, &self.program, other);
         let warm_up = case.warms_up();
         let mut run = |entrant: &Entrant, capacity, label: String| {
-            let topic = topics.with(case.load_for(entrant.contender));
+            let topic = topics.with(case.load);
             let measured = entrant.run(cluster, case, &topic, RunOptions { capacity, warm_up });
             log_run(case, &label, entrant, &measured);
             measured.ok()
@@ -130,13 +130,9 @@ impl OtherBuild {
         }
     }
 
-    /// Returns the contender that this build runs beside that one: the same, or else the one without its setting.
-    fn counterpart(&self, contender: Contender) -> Contender {
-        if self.usage.contains(&contender.name()) {
-            contender
-        } else {
-            contender.with_defaults()
-        }
+    /// Returns false if that build lacks the case's workload.
+    fn can_run(&self, case: &Case) -> bool {
+        case.work != Work::Headers || self.usage.contains("headers")
     }
 }
 
@@ -166,14 +162,9 @@ fn entrants(case: &Case, program: &Path, beside: Option<&OtherBuild>) -> Vec<Ent
             .map(|contender| entrant(contender, program, "", 0))
             .collect();
     };
-    let keyway_contenders = contenders.filter(|contender| contender.is_keyway());
+    let keyway_contenders = contenders.filter(|it| it.is_keyway() && other.can_run(case));
     let both = |(pair, contender): (usize, Contender)| {
-        let before = entrant(
-            other.counterpart(contender),
-            &other.program,
-            ", before",
-            2 * pair,
-        );
+        let before = entrant(contender, &other.program, ", before", 2 * pair);
         [
             before,
             entrant(contender, program, ", this build", 2 * pair),

@@ -69,7 +69,7 @@ pub enum Load {
     },
     /// One topic with 10,000 keys and larger values, which are not compressed.
     Sized {
-        /// The size of a value.
+        /// The size of a value, a multiple of [`VALUE_BYTES`].
         bytes: usize,
         /// The number of records.
         records: u64,
@@ -323,11 +323,7 @@ fn fill_zipf(cluster: &Cluster, skew: u8, records: u64) -> String {
 
 fn fill_sized(cluster: &Cluster, bytes: usize, records: u64) -> String {
     let topic = create_empty(cluster, "sized", &[]);
-    let value = |number| {
-        let mut value = value_of(number).to_vec();
-        value.resize(bytes, b'v');
-        value
-    };
+    let value = |number| value_of(number).repeat(bytes / VALUE_BYTES);
     produce_values(cluster, &topic, 10_000, (0..records).map(value));
     topic
 }

@@ -22,20 +22,18 @@ fn at_rate(records: u64) -> Measurement {
     }
 }
 
-/// The first rate is that of a run which ends after four seconds, and the second that of one which finishes.
 #[test]
 fn rate_of_cold_keys_is_rejected() {
-    let zipf = case("outputs-zipf");
-    let error = check(&zipf, Contender::AtLeastOnce, &at_rate(73_621)).expect_err("too fast");
+    let zipf = case("skewed-strong");
+    let error = check(&zipf, Contender::Key, &at_rate(3_000)).expect_err("too fast");
     assert!(error.contains("hottest key"), "{error}");
-    assert_eq!(
-        check(&zipf, Contender::AtLeastOnce, &at_rate(4_932)),
-        Ok(())
-    );
-    assert_eq!(
-        check(&zipf, Contender::Pipelined, &at_rate(311_503)),
-        Ok(())
-    );
+    assert_eq!(check(&zipf, Contender::Key, &at_rate(400)), Ok(()));
+}
+
+#[test]
+fn acknowledgements_bound_no_key() {
+    let few_keys = case("outputs-16-keys-10ms-away");
+    assert_eq!(max_rate(&few_keys, Contender::AtLeastOnce), None);
 }
 
 #[test]

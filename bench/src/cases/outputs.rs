@@ -7,67 +7,65 @@ use crate::contender::{Contender, Work};
 use crate::output_latency;
 use crate::topics::Load;
 
-/// Creates a case for each shape of the keys, with this round trip.
-pub(super) fn output_cases(millis: u64, records: u64) -> [Case; 3] {
-    let (suffix, distance) = match millis {
-        0 => (String::new(), String::new()),
-        _ => (
-            format!("-{millis}ms-away"),
-            format!(", {millis} ms round trip"),
-        ),
-    };
-    // About as many as these keys finish in ten seconds, if `records` is two million.
-    let few = records / if millis == 0 { 50 } else { 250 };
-    let zipf = |records| Load::Zipf { skew: 10, records };
+/// Creates a case for each shape of the keys.
+pub(super) fn output_cases(records: u64) -> [Case; 3] {
     let shapes = [
-        (
-            "even",
-            "10,000 keys",
-            keyed_load(8, FEW_KEYS, records),
-            None,
-        ),
-        ("zipf", "10,000 Zipf keys", zipf(records), Some(zipf(few))),
-        (
-            "16-keys",
-            "16 keys",
-            keyed_load(8, 16, records),
-            Some(keyed_load(8, 16, few)),
-        ),
+        ("even", "10,000 keys", keyed_load(8, FEW_KEYS, records)),
+        ("zipf", "10,000 Zipf keys", Load::Zipf { skew: 10, records }),
+        ("16-keys", "16 keys", keyed_load(8, 16, records)),
     ];
-    shapes.map(|(name, title, load, short_load)| Case {
-        name: format!("outputs-{name}{suffix}"),
-        title: format!("{title}{distance}"),
+    shapes.map(|(name, title, load)| Case {
+        name: format!("outputs-{name}"),
+        title: title.to_owned(),
         section: Section::AtLeastOnce,
         load,
         work: Work::NoOp,
         at_once: None,
-        round_trip: Duration::from_millis(millis),
-        setup: Setup {
-            short_load,
-            ..Setup::default()
-        },
-        contenders: vec![
-            Contender::OutputLoop,
-            Contender::AtLeastOnce,
-            Contender::NoLinger,
-            Contender::Pipelined,
-        ],
+        round_trip: Duration::ZERO,
+        setup: Setup::default(),
+        contenders: vec![Contender::OutputLoop, Contender::AtLeastOnce],
     })
 }
 
-/// Creates the cases that differ from `outputs-even` in their handler, brokers or topics.
-pub(super) fn varied_output_cases(records: u64) -> [Case; 5] {
-    let [mut even, ..] = output_cases(0, records);
-    even.contenders.retain(|it| *it != Contender::NoLinger);
+/// Returns the same case with a round trip of 10 ms.
+pub(super) fn distant(mut case: Case) -> Case {
+    case.name += "-10ms-away";
+    case.title += ", 10 ms round trip";
+    case.round_trip = Duration::from_millis(10);
+    case
+}
+
+/// Returns the same case on three brokers.
+pub(super) fn replicated(mut case: Case) -> Case {
+    case.name += "-3-replicas";
+    case.title += ", three replicas";
+    case.setup.cluster = ClusterKind::ThreeReplicas;
+    case
+}
+
+/// Creates the cases that differ from `outputs-even` in their records, handler, brokers or topics.
+pub(super) fn varied_output_cases(records: u64) -> [Case; 8] {
+    let [even, ..] = output_cases(records);
     let varied = |name: &str, title: &str, setup| Case {
         name: format!("outputs-{name}"),
         title: title.to_owned(),
         setup,
         ..even.clone()
     };
-    let on = |cluster| Setup {
-        cluster,
+    let tls = Setup {
+        cluster: ClusterKind::Tls,
         ..Setup::default()
+    };
+    let large = |kilobytes: u64| Case {
+        load: Load::Sized {
+            bytes: kilobytes as usize * 1_000,
+            records: records / 3 / kilobytes,
+        },
+        ..varied(
+            &format!("{kilobytes}kb"),
+            &format!("10,000 keys, records of {kilobytes} kB"),
+            Setup::default(),
+        )
     };
     let many_partitions = Setup {
         output_partitions: Some(48),
@@ -82,7 +80,6 @@ pub(super) fn varied_output_cases(records: u64) -> [Case; 5] {
                 Contender::KeyQueues,
                 Contender::Sharded,
                 Contender::AtLeastOnce,
-                Contender::Pipelined,
                 Contender::Transactional,
             ],
             ..varied(
@@ -101,19 +98,23 @@ pub(super) fn varied_output_cases(records: u64) -> [Case; 5] {
         },
         Case {
             round_trip: Duration::from_millis(10),
-            contenders: vec![Contender::OutputLoop, Contender::Pipelined],
             ..varied(
                 "48-partitions",
                 "10,000 keys, 48 output partitions, 10 ms round trip",
                 many_partitions,
             )
         },
-        varied("tls", "10,000 keys, over TLS", on(ClusterKind::Tls)),
-        varied(
-            "3-replicas",
-            "10,000 keys, three replicas",
-            on(ClusterKind::ThreeReplicas),
-        ),
+        Case {
+            work: Work::Headers,
+            ..varied("headers", "10,000 keys, two headers", Setup::default())
+        },
+        large(10),
+        large(200),
+        Case {
+            contenders: vec![Contender::OutputLoop, Contender::Command],
+            ..varied("command", "10,000 keys, `--output`", Setup::default())
+        },
+        varied("tls", "10,000 keys, over TLS", tls),
     ]
 }
 
@@ -130,32 +131,25 @@ pub(super) fn output_latency_case() -> Case {
         contenders: vec![
             Contender::KeyQueues,
             Contender::AtLeastOnce,
-            Contender::Pipelined,
             Contender::Transactional,
         ],
         ..after_wait
     }
 }
 
-pub(super) fn produce_costs_case() -> Case {
-    let [even, ..] = output_cases(0, 0);
-    Case {
+/// Creates the cases with a steady flow of outputs, far below the full rate.
+pub(super) fn produce_costs_cases() -> [Case; 2] {
+    let [even, ..] = output_cases(0);
+    let steady = |per_second: u64| Case {
         name: "output-requests".to_owned(),
-        title: "5,000 records a second".to_owned(),
+        title: format!("{} records a second", with_separators(per_second)),
         section: Section::ProduceCosts,
         load: Load::Live {
-            records: 5_000 * output_latency::SECONDS,
+            records: per_second * output_latency::SECONDS,
         },
-        ..even
-    }
-}
-
-pub(super) fn replicated_transactions_case(records: u64) -> Case {
-    let mut case = exactly_once_case(records);
-    case.name += "-3-replicas";
-    case.title = "an output for each record, three replicas".to_owned();
-    case.setup.cluster = ClusterKind::ThreeReplicas;
-    case
+        ..even.clone()
+    };
+    [steady(5_000), distant(steady(10_000))]
 }
 
 pub(super) fn exactly_once_case(records: u64) -> Case {
@@ -199,12 +193,6 @@ pub(super) fn sustained_transactions_case(records: u64) -> Case {
     Case {
         name: "exactly-once-50ms-sustained".to_owned(),
         section: Section::SustainedExactlyOnce,
-        contenders: vec![
-            Contender::TransactionLoop,
-            Contender::Transactional,
-            Contender::OverlapOffsets,
-            Contender::LargeBudget,
-        ],
         ..distant_transactions_case(records)
     }
 }

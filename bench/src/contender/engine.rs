@@ -53,15 +53,6 @@ pub(super) fn run(task: &Task) -> Measurement {
         Contender::Transactional => {
             builder.commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
         }
-        Contender::OverlapOffsets => builder
-            .commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
-            .overlap_offsets(),
-        Contender::LargeBudget => builder
-            .overlap_offsets()
-            .commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
-            .memory_budget(512 << 20),
-        Contender::NoLinger => builder.property("linger.ms", "0"),
-        Contender::Pipelined => builder.pipeline_outputs(),
         Contender::Ledger => builder.remember_failures(),
         Contender::SingleTask => builder.single_task(),
         Contender::Causal | Contender::CausalPair => builder.causal(Causal::default()),
@@ -85,9 +76,7 @@ pub(super) fn run(task: &Task) -> Measurement {
         ),
     };
     let mut measured = match task.output {
-        Some(_) if task.contender.with_defaults() != Contender::Transactional => {
-            wait_for_acks(&engine, task)
-        }
+        Some(_) if task.contender != Contender::Transactional => wait_for_acks(&engine, task),
         Some(_) if !matches!(task.work, Work::Spin(_)) => wait_for_commit(&engine, task.records),
         Some(_) => Measurement {
             full_map: Some(sample_full_map(&engine, task.records)),
@@ -182,7 +171,7 @@ fn sample_full_map(engine: &Engine, records: u64) -> f64 {
 fn with_workload(builder: Builder, work: Work) -> Builder {
     let handler = move |record: &Record| work.handle(record.value().unwrap_or_default());
     match work {
-        Work::NoOp | Work::Transform | Work::Filter => builder.handler(handler),
+        Work::NoOp | Work::Transform | Work::Filter | Work::Headers => builder.handler(handler),
         Work::Spin(_) => builder.cpu_handler(handler),
         Work::Wait(_) | Work::Uneven | Work::Http(_) => with_async_handler(builder, work),
     }
@@ -209,7 +198,9 @@ fn with_outputs(builder: Builder, topic: &str, work: Work) -> Builder {
     }
     let handler = move |record: &Record| {
         let value = work.output(record.value().unwrap_or_default())?;
-        Some(Output::to(Arc::clone(&topic)).key_of(record).value(value))
+        let output = Output::to(Arc::clone(&topic)).key_of(record).value(value);
+        let with_header = |output: Output, &(name, value)| output.header(name, value);
+        Some(work.headers().iter().fold(output, with_header))
     };
     builder.handler(handler)
 }

@@ -53,6 +53,8 @@ pub(super) fn client(task: &Task) -> ClientConfig {
         COMMIT_INTERVAL.as_millis().to_string(),
     )
     .set("auto.offset.reset", "earliest");
+    // A rival's settings replace the tuned ones.
+    super::set_properties(&mut client, task);
     client
 }
 

@@ -34,11 +34,15 @@ pub use self::work::{VALUE_BYTES, Work};
 /// Returns the configuration with which the task's clients reach its brokers.
 fn client_config(task: &Task) -> ClientConfig {
     let mut client = keyway_tests::cluster::client(&task.brokers);
+    set_properties(&mut client, task);
+    client
+}
+
+fn set_properties(client: &mut ClientConfig, task: &Task) {
     for property in &task.properties {
         let (name, value) = property.split_once('=').expect("--property NAME=VALUE");
         client.set(name, value);
     }
-    client
 }
 
 /// Runs the contender, prints its measurement on stdout, and waits for EOF on stdin.

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
+use rdkafka::message::Header;
 use rdkafka::producer::{
     BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer,
 };
@@ -58,7 +59,6 @@ pub(super) fn run(task: &Task) -> Measurement {
         COMMIT_INTERVAL
     };
     loops::subscribe(&consumer, task);
-    let topic = task.output.as_deref().expect("--output");
     let (mut began, mut remaining) = (None, task.records);
     while remaining > 0 {
         if let Some(message) = consumer.poll(Duration::from_millis(10)) {
@@ -72,7 +72,7 @@ pub(super) fn run(task: &Task) -> Measurement {
                 Instant::now()
             });
             if let Some(value) = task.work.output(message.payload().unwrap_or_default()) {
-                send(&producer, topic, message.key().unwrap_or_default(), &value);
+                send(&producer, task, message.key().unwrap_or_default(), &value);
             }
             remaining -= 1;
         }
@@ -105,12 +105,7 @@ impl Outputs {
 
     pub(super) fn send(&self, key: &[u8], value: &[u8]) {
         let producer = self.producer.get_or_init(|| producer(&self.task, false));
-        send(
-            producer,
-            self.task.output.as_deref().unwrap_or_default(),
-            key,
-            value,
-        );
+        send(producer, &self.task, key, value);
     }
 
     /// Waits for all acknowledgements.
@@ -119,8 +114,13 @@ impl Outputs {
     }
 }
 
-fn send(producer: &Producer, topic: &str, key: &[u8], value: &[u8]) {
+fn send(producer: &Producer, task: &Task, key: &[u8], value: &[u8]) {
+    let topic = task.output.as_deref().expect("--output");
     let mut output = BaseRecord::to(topic).key(key).payload(value);
+    for &(key, value) in task.work.headers() {
+        let (headers, value) = (output.headers.take(), Some(value));
+        output = output.headers(headers.unwrap_or_default().insert(Header { key, value }));
+    }
     while let Err((_, rejected)) = producer.send(output) {
         output = rejected;
         thread::sleep(DRAIN_INTERVAL);

@@ -58,7 +58,7 @@ pub enum Contender {
     Arroyo,
     /// Keyway with key ordering.
     Key,
-    /// `keyway run --handler noop`.
+    /// `keyway run --handler noop`, with `--output` if the task has outputs.
     Command,
     /// Keyway with key ordering and `remember_failures`.
     Ledger,
@@ -86,14 +86,6 @@ pub enum Contender {
     Transactional,
     /// Keyway with an output for each record, at least once.
     AtLeastOnce,
-    /// Like `Transactional`, with `overlap_offsets`.
-    OverlapOffsets,
-    /// Like `OverlapOffsets`, with a `memory_budget` of 512 MiB.
-    LargeBudget,
-    /// Like `AtLeastOnce`, with `linger.ms=0`.
-    NoLinger,
-    /// Like `AtLeastOnce`, with `pipeline_outputs`.
-    Pipelined,
     /// Keyway with a batch handler that flushes 50,000 records.
     Sink,
     /// A stage that changes its key's state and has an output for each record.
@@ -128,12 +120,6 @@ impl Contender {
             Contender::OutputLoop => "a hand-written produce loop",
             Contender::GatherLoop => "a hand-written gathering loop",
             Contender::AtLeastOnce => "Keyway, at least once",
-            Contender::NoLinger => "Keyway, at least once, `linger.ms=0`",
-            Contender::OverlapOffsets => "Keyway, transactions, `overlap_offsets`",
-            Contender::LargeBudget => {
-                "Keyway, transactions, `overlap_offsets`, `memory_budget` of 512 MiB"
-            }
-            Contender::Pipelined => "Keyway, `pipeline_outputs`",
             Contender::Sink => "Keyway, batch handler",
             Contender::Async => "Keyway, async handler",
             Contender::SingleTask => "Keyway, key order, `single_task`",
@@ -204,20 +190,6 @@ impl Contender {
         )
     }
 
-    /// Returns true if a key waits for the acknowledgement of each output.
-    pub fn waits_for_acks(self) -> bool {
-        matches!(self, Self::AtLeastOnce | Self::NoLinger)
-    }
-
-    /// Returns the same contender with Keyway's default settings.
-    pub fn with_defaults(self) -> Self {
-        match self {
-            Self::NoLinger => Self::AtLeastOnce,
-            Self::OverlapOffsets | Self::LargeBudget => Self::Transactional,
-            other => other,
-        }
-    }
-
     /// Returns the contender's name on the command line.
     pub fn name(self) -> String {
         let value = self.to_possible_value().expect("no variant is skipped");
@@ -242,7 +214,7 @@ pub struct Task {
     /// The number of records in the topics.
     #[arg(long)]
     pub records: u64,
-    /// The handler's workload: nothing, uneven, spin:MICROS, wait:MICROS or http:PORT.
+    /// The handler's workload: nothing, uneven, transform, filter, headers, spin:MICROS, wait:MICROS or http:PORT.
     #[arg(long, default_value = "nothing")]
     pub work: Work,
     /// Handler concurrency; without it each contender uses its default.

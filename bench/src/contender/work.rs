@@ -32,7 +32,18 @@ pub enum Work {
     Transform,
     /// Copies 1 % of the records to the output.
     Filter,
+    /// Copies the record to the output, and adds two headers.
+    Headers,
 }
+
+/// The headers of [`Work::Headers`].
+const HEADERS: [(&str, &str); 2] = [
+    ("content-type", "application/json"),
+    (
+        "traceparent",
+        "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
+    ),
+];
 
 /// A prime, so that every key has records with and without outputs.
 const FILTER_KEEPS_ONE_IN: u64 = 101;
@@ -62,6 +73,11 @@ impl Work {
         output
     }
 
+    /// Returns the names and values of each output's headers.
+    pub(crate) fn headers(self) -> &'static [(&'static str, &'static str)] {
+        if self == Work::Headers { &HEADERS } else { &[] }
+    }
+
     /// Returns true if the record with this number has an output.
     pub(crate) fn has_output(self, number: u64) -> bool {
         self != Work::Filter || number.is_multiple_of(FILTER_KEEPS_ONE_IN)
@@ -71,7 +87,6 @@ impl Work {
     pub(crate) fn source_of(self, output: &[u8]) -> Option<u64> {
         match self {
             Work::Transform => http::Order::decode(output).map(|order| order.id),
-            Work::Filter => Some(number_of(output)),
             // A changelog entry has a header before the record's value.
             _ => Some(number_of(output.last_chunk::<VALUE_BYTES>()?)),
         }
@@ -86,7 +101,7 @@ impl Work {
             Work::Uneven => tokio::time::sleep(uneven_time(value)).await,
             // Boxed, so that the futures of the other workloads stay small.
             Work::Http(port) => Box::pin(http::post(port, value)).await,
-            Work::NoOp | Work::Spin(_) | Work::Transform | Work::Filter => {}
+            Work::NoOp | Work::Spin(_) | Work::Transform | Work::Filter | Work::Headers => {}
         }
         meter::count_handled();
     }
@@ -123,13 +138,14 @@ fn thread_cpu() -> Duration {
 }
 
 impl fmt::Display for Work {
-    /// Writes `nothing`, `uneven`, `transform`, `filter`, `spin:MICROS`, `wait:MICROS` or `http:PORT`.
+    /// Writes `nothing`, `uneven`, `transform`, `filter`, `headers`, `spin:MICROS`, `wait:MICROS` or `http:PORT`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Work::NoOp => f.write_str("nothing"),
             Work::Uneven => f.write_str("uneven"),
             Work::Transform => f.write_str("transform"),
             Work::Filter => f.write_str("filter"),
+            Work::Headers => f.write_str("headers"),
             Work::Spin(time) => write!(f, "spin:{}", time.as_micros()),
             Work::Wait(time) => write!(f, "wait:{}", time.as_micros()),
             Work::Http(port) => write!(f, "http:{port}"),
@@ -149,11 +165,12 @@ impl FromStr for Work {
             "uneven" => Ok(Work::Uneven),
             "transform" => Ok(Work::Transform),
             "filter" => Ok(Work::Filter),
+            "headers" => Ok(Work::Headers),
             "spin" => Ok(Work::Spin(time)),
             "wait" => Ok(Work::Wait(time)),
             "http" => number.parse().map(Work::Http).map_err(invalid),
             _ => Err(format!(
-                "invalid workload {text:?}: expected `nothing`, `uneven`, `transform`, `filter`, `spin:MICROS`, `wait:MICROS` or `http:PORT`"
+                "invalid workload {text:?}: expected `nothing`, `uneven`, `transform`, `filter`, `headers`, `spin:MICROS`, `wait:MICROS` or `http:PORT`"
             )),
         }
     }

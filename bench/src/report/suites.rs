@@ -50,7 +50,7 @@ impl Suite {
 }
 
 /// Those with many partitions come last, since the broker deletes them in the background.
-pub(super) const ALL: [Suite; 15] = [
+pub(super) const ALL: [Suite; 17] = [
     Suite::new("paced-scenarios", paced_scenarios).after(build_programs),
     Suite::new("postgres", postgres).after(build_programs),
     Suite::new("key-isolation", key_isolation).after(build_programs),
@@ -60,6 +60,8 @@ pub(super) const ALL: [Suite; 15] = [
     Suite::new("coordinator", coordinator),
     Suite::new("long-cases", |results| compare(results, long_cases(), 3)),
     Suite::new("outputs", outputs),
+    Suite::new("varied-outputs", varied_outputs).after(build_programs),
+    Suite::new("replicated-outputs", replicated_outputs),
     Suite::new("transactions", transactions),
     Suite::new("java", |results| {
         compare(results, select(1_000_000, &["java-wait-1ms-256"]), 3)
@@ -109,25 +111,42 @@ fn long_cases() -> Vec<Case> {
 }
 
 fn outputs(results: &mut Results) -> SuiteResult {
-    let mut cases = select(
-        2_000_000,
-        &[
-            "outputs-even",
-            "outputs-48-partitions",
-            "outputs-zipf",
-            "outputs-16-keys",
-            "outputs-after-wait",
-            "outputs-small-batches",
-            "output-latency",
-            "output-requests",
-            "outputs-tls",
-        ],
-    );
-    cases.extend(select(
-        1_000_000,
-        &["outputs-3-replicas", "exactly-once-3-replicas"],
-    ));
-    compare(results, cases, 3)
+    let names = [
+        "outputs-even",
+        "outputs-zipf",
+        "outputs-16-keys",
+        "outputs-even-10ms-away",
+        "outputs-zipf-10ms-away",
+        "outputs-16-keys-10ms-away",
+        "output-requests-10ms-away",
+    ];
+    compare(results, select(2_000_000, &names), 3)
+}
+
+fn varied_outputs(results: &mut Results) -> SuiteResult {
+    let names = [
+        "outputs-headers",
+        "outputs-10kb",
+        "outputs-200kb",
+        "outputs-command",
+        "outputs-48-partitions",
+        "outputs-after-wait",
+        "outputs-small-batches",
+        "output-latency",
+        "output-requests",
+        "outputs-tls",
+    ];
+    compare(results, select(2_000_000, &names), 3)
+}
+
+fn replicated_outputs(results: &mut Results) -> SuiteResult {
+    let names = [
+        "outputs-even-3-replicas",
+        "outputs-zipf-3-replicas",
+        "outputs-16-keys-3-replicas",
+        "exactly-once-3-replicas",
+    ];
+    compare(results, select(2_000_000, &names), 3)
 }
 
 fn transactions(results: &mut Results) -> SuiteResult {
