@@ -7,6 +7,8 @@ use std::env;
 use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::options::removed;
+
 /// Options whose values are never quoted.
 const SECRET_OPTIONS: &[&str] = &[
     "-X",
@@ -53,7 +55,22 @@ pub(crate) fn without_secrets(mut error: Error) -> Error {
             ContextValue::StyledStrs(vec![tip.into()]),
         );
     }
+    if let Some(step) = upgrade_step(&error) {
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![step.into()]),
+        );
+    }
     redact(error, sets_properties)
+}
+
+/// Returns what to do if the error is about a removed option.
+fn upgrade_step(error: &Error) -> Option<&'static str> {
+    let ContextValue::String(argument) = error.get(ContextKind::InvalidArg)? else {
+        return None;
+    };
+    removed::upgrade_step(argument.strip_prefix("--")?)
 }
 
 /// Returns true if the error is about an unexpected positional argument.

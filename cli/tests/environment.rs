@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::common::{Run, keyway, run_json, temp_file, unresponsive_port};
+use crate::common::{Run, keyway, run_json, run_stderr, temp_file, unresponsive_port};
 use crate::exec_child;
 
 /// Runs a `keyway config` subcommand with these variables, and with `text` as the config file if given.
@@ -34,6 +34,21 @@ fn assert_values(shown: &Value, expected: &[(&str, &str)]) {
         let found = shown.pointer(&format!("/{name}/value"));
         assert_eq!(found, Some(&(*value).into()), "{name}: {shown}");
     }
+}
+
+#[test]
+fn removed_option_names_its_upgrade_step() {
+    let (code, stderr) = run_stderr("run --pipeline-outputs", &[]);
+    assert_eq!(code, Some(2));
+    assert!(stderr.contains("delete it"), "{stderr}");
+
+    let (code, checked) = run_config("check", &[], Some("pipeline_outputs = true"));
+    assert_ne!(code, 0);
+    assert!(checked.to_string().contains("delete it"), "{checked}");
+
+    let variables = [("KEYWAY_PIPELINE_OUTPUTS", "true")];
+    let warnings = config_warnings("--handler noop", &variables, None);
+    assert!(warnings.concat().contains("delete it"), "{warnings:?}");
 }
 
 #[test]

@@ -198,13 +198,6 @@ pub(crate) struct Args {
     #[arg(long, requires = "batch")]
     pub(crate) batch_same_lane: bool,
 
-    /// Start a key's next record without waiting for the broker to acknowledge the outputs of the one before
-    ///
-    /// If an output has to be resent, later outputs of its key may appear early, and then again in order. No effect with
-    /// --exactly-once.
-    #[arg(long)]
-    pub(crate) pipeline_outputs: bool,
-
     /// Interval between commits of finished work. With 0s the next commit follows as soon as the last is acknowledged.
     /// With --causal the default is 100ms, and shorter while a backlog waits for another member [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]

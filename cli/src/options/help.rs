@@ -31,7 +31,6 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("batch-bytes", "Max size of a batch"),
         ("batch-same-lane", "Allow several records of a key in a batch"),
         ("output", "Forward each handled record to this topic"),
-        ("pipeline-outputs", "Don't wait for each output's ack"),
         ("exactly-once", "Commit outputs and offsets in transactions"),
         ("quote-answers", "Quote unexpected responses in errors"),
     ]),

@@ -13,6 +13,7 @@ mod memory_limit;
 mod mock_broker;
 mod overload;
 mod plan;
+pub(crate) mod removed;
 mod serve;
 pub(crate) mod sources;
 mod tenants;

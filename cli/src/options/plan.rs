@@ -125,9 +125,6 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     if let Some(start) = args.requested_start() {
         builder = builder.start_at(start.resolve_and_log());
     }
-    if args.pipeline_outputs {
-        builder = builder.pipeline_outputs();
-    }
     for loss in &options.accept_state_loss {
         builder = builder.accept_state_loss(loss);
     }

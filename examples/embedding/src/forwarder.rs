@@ -8,6 +8,5 @@ pub(crate) fn configure(builder: Builder, other_brokers: &str) -> Builder {
     builder
         .write_to(other)
         .allow_output_loops()
-        .pipeline_outputs()
         .handler(|record: &Record| Output::copy_of(record, record.topic()))
 }

@@ -22,6 +22,7 @@ use super::command_line::OptionDefinitions;
 use super::layer::{Layer, Setting, Source};
 use super::{secrets, tables};
 use crate::login::secret_variables;
+use crate::options::removed;
 use crate::properties::trimmed;
 
 /// The prefix of variables that override the file.
@@ -238,6 +239,9 @@ fn unknown_variable_warning(
     given: &str,
     name: &str,
 ) -> String {
+    if let Some(step) = removed::upgrade_step(name) {
+        return format!("{given} is ignored: {step}");
+    }
     let options = definitions.options().map(|(option, _)| option);
     let names = options.chain(["topics"]).chain(tables::names());
     let names: Vec<String> = names.map(|name| name.replace('.', "-")).collect();

@@ -15,6 +15,7 @@ use super::layer::{Layer, Setting, Source};
 use super::tables::{self, KAFKA, RETRY};
 use super::{secrets, variables};
 use crate::login::secret_variables;
+use crate::options::removed;
 use crate::parse::text_file;
 use crate::properties::trimmed;
 
@@ -172,6 +173,9 @@ impl Reader<'_> {
     fn unknown_key_error(&self, name: &str) -> String {
         fn last(name: &str) -> &str {
             name.rsplit('.').next().unwrap_or(name)
+        }
+        if let Some(step) = removed::upgrade_step(last(name)) {
+            return format!("this option is gone: {step}");
         }
         let options = self.definitions.options().map(|(option, _)| option);
         let names: Vec<&str> = options.chain(["topics"]).chain(tables::names()).collect();
