@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use keyway::__private::NO_TIME_ROLL;
 use keyway::group::GroupError;
 use keyway::{BuildError, Reason, StartError, StopReason, TopicPartition};
 
 use crate::changelog::BadEntry;
-use crate::sink_retention::NO_TIME_ROLL;
 use crate::store::StoreError;
 
 /// The error of a stage that failed to start or stopped unexpectedly.

@@ -13,7 +13,6 @@ mod message;
 mod partitioner;
 mod required_topics;
 mod running;
-mod sink_retention;
 mod source_watch;
 mod stage;
 mod state;

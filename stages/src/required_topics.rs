@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use keyway::__private::NO_TIME_ROLL;
 use keyway::__private::create_topic;
 use keyway::ClientConfig;
 
 use crate::application::Application;
 use crate::error::{Fault, StageError};
-use crate::sink_retention::NO_TIME_ROLL;
 use crate::stage::{Logic, Stage};
 use crate::topics;
 

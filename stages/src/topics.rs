@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keyway::__private::Retention;
+use keyway::__private::{Retention, max_emission_age};
 use keyway::ClientConfig;
 use keyway::group::{Group, GroupError, OpenTransactions};
 
 use crate::application::Application;
 use crate::error::{Fault, StageError};
-use crate::sink_retention::max_emission_age;
 use crate::stage::Stage;
 
 /// The timeout of each request: as long as the engine waits for a commit.

@@ -1,5 +1,7 @@
 //! A topic's retention settings.
 
+pub(crate) mod outputs;
+
 use std::collections::HashMap;
 use std::time::Duration;
 

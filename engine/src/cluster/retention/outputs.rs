@@ -1,4 +1,4 @@
-//! Keeps a sink's retention from deleting emissions that have old timestamps, as [`forward`](crate::Topic::forward) gives them.
+//! Keeps a sink's retention from deleting emissions that have old timestamps, as copies do.
 //!
 //! Kafka deletes a segment once its *largest* timestamp is older than `retention.ms` (`UnifiedLog`). A transaction's commit
 //! marker has the current time, so it protects the old records in its segment. But a segment is rolled before a batch whose
@@ -17,16 +17,14 @@
 
 use std::collections::HashMap;
 
-use keyway::__private::Retention;
-
-use crate::time::whole_millis;
+use super::Retention;
 
 /// The topic config with which segments never roll by time. The value is Java's `Long.MAX_VALUE`.
-pub(crate) const NO_TIME_ROLL: (&str, &str) = ("segment.ms", "9223372036854775807");
+pub const NO_TIME_ROLL: (&str, &str) = ("segment.ms", "9223372036854775807");
 
 /// Returns the max age in milliseconds of an emission that a topic with these configs keeps for its readers. `None` if it keeps
 /// any, or a config is unknown.
-pub(crate) fn max_emission_age(configs: &HashMap<String, String>) -> Option<i64> {
+pub fn max_emission_age(configs: &HashMap<String, String>) -> Option<i64> {
     let millis = |name| configs.get(name)?.trim().parse::<i64>().ok();
     let retention = Retention::of(configs);
     // A compacted topic also rolls a segment once its first record is due for compaction (`LogConfig::maxSegmentMs`).
@@ -35,7 +33,7 @@ pub(crate) fn max_emission_age(configs: &HashMap<String, String>) -> Option<i64>
         .then(|| millis("max.compaction.lag.ms"));
     let segment = millis("segment.ms")?.min(compaction_lag.flatten().unwrap_or(i64::MAX));
     let segment = (segment < i64::MAX).then_some(segment)?;
-    let max_age = whole_millis(retention.max_copy_age()?);
+    let max_age = i64::try_from(retention.max_copy_age()?.as_millis()).ok()?;
     let expires = retention.is_known && configs.get("message.timestamp.type")? == "CreateTime";
     expires.then(|| segment.max(max_age))
 }
