@@ -1,5 +1,7 @@
 //! Records that a real broker may delete, or has deleted, before the group has completed them are reported.
 
+mod copies;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use keyway::{Status, Trouble};

@@ -12,6 +12,7 @@ mod json;
 mod key_schemas;
 mod kind;
 mod on_success;
+mod output_retention;
 mod record_map;
 mod request;
 mod simulated;
@@ -34,6 +35,7 @@ use http::HttpHandler;
 pub(crate) use http::{Statuses, TlsOptions};
 pub(crate) use kind::HandlerKind;
 use on_success::OnSuccess;
+pub(crate) use output_retention::OutputRetention;
 pub(crate) use request::RequestOptions;
 use simulated::{Bernoulli, blocking_route, sleep_route, spin_route};
 pub(crate) use stats::HandlerStats;
@@ -44,6 +46,7 @@ pub(crate) struct Settings<'a> {
     pub(crate) concurrency: &'a Arc<Concurrency>,
     pub(crate) batch: Option<usize>,
     pub(crate) output: Option<&'a str>,
+    pub(crate) output_retention: Arc<OutputRetention>,
     pub(crate) handler_timeout: Duration,
     pub(crate) quote_responses: bool,
     pub(crate) statuses: &'a Statuses,

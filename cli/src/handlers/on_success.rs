@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use keyway::{BatchOutcome, Failure, Outcome, Output, Record};
 
-use super::Settings;
+use super::{OutputRetention, Settings};
 
 /// Builds the outcome of a successfully handled record.
 #[derive(Clone, Debug)]
 pub(super) struct OnSuccess {
     pub(super) output: Option<Arc<str>>,
+    retention: Arc<OutputRetention>,
 }
 
 impl OnSuccess {
     pub(super) fn new(settings: &Settings<'_>) -> Self {
         Self {
             output: settings.output.map(Arc::from),
+            retention: Arc::clone(&settings.output_retention),
         }
     }
 
@@ -24,6 +26,9 @@ impl OnSuccess {
         let Some(topic) = &self.output else {
             return Outcome::Done;
         };
+        if let Err(failure) = self.retention.check(record, topic) {
+            return failure.into();
+        }
         match Output::copy_of(record, Arc::clone(topic)) {
             Ok(output) => output.into(),
             // The record's headers can't be decoded, and a retry would fail in the same way.

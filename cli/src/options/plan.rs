@@ -11,7 +11,7 @@ use super::memory_limit::default_budget;
 use super::mock_broker::MockCluster;
 use super::sources::Resolved;
 use super::{Options, client};
-use crate::handlers::{self, ChildPool, Concurrency, HandlerStats};
+use crate::handlers::{self, ChildPool, Concurrency, HandlerStats, OutputRetention};
 use crate::http::Token;
 use crate::login::Connection;
 use crate::output::error::{CliError, FatalError};
@@ -53,6 +53,7 @@ impl Plan {
             concurrency: &concurrency,
             batch: args.batch,
             output: args.output.as_deref(),
+            output_retention: Arc::new(OutputRetention::new(connection.clone(), args.exactly_once)),
             handler_timeout: args.handler_timeout,
             quote_responses: args.quote_answers,
             statuses: &args.statuses,

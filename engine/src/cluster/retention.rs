@@ -12,7 +12,7 @@ const MIN_REMAINING: Duration = Duration::from_hours(24);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// `retention.ms`, unless it is unlimited.
-    pub(crate) time: Option<Duration>,
+    pub time: Option<Duration>,
     /// True if `retention.bytes` is limited.
     pub(crate) is_limited_by_size: bool,
     /// `delete.retention.ms` of a compacted topic: how long it keeps a tombstone.

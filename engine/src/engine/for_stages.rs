@@ -10,7 +10,7 @@ pub use crate::api::output::schema_ids::CopiedSchemaIds;
 use crate::api::record::Record;
 pub use crate::api::wake::WAKE_HEADER;
 pub use crate::cluster::retention::Retention;
-pub use crate::cluster::retention::outputs::{NO_TIME_ROLL, max_emission_age};
+pub use crate::cluster::retention::outputs::{NO_TIME_ROLL, max_emission_age, max_output_age};
 pub use crate::config::sequencing::{Sequencing, UpstreamGroup};
 use crate::engine::Engine;
 use crate::engine::builder::Builder;

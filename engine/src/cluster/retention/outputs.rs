@@ -33,9 +33,15 @@ pub fn max_emission_age(configs: &HashMap<String, String>) -> Option<i64> {
         .then(|| millis("max.compaction.lag.ms"));
     let segment = millis("segment.ms")?.min(compaction_lag.flatten().unwrap_or(i64::MAX));
     let segment = (segment < i64::MAX).then_some(segment)?;
+    Some(segment.max(max_output_age(configs)?))
+}
+
+/// Like [`max_emission_age`] for an output outside of a transaction, which no commit marker protects.
+pub fn max_output_age(configs: &HashMap<String, String>) -> Option<i64> {
+    let retention = Retention::of(configs);
     let max_age = i64::try_from(retention.max_copy_age()?.as_millis()).ok()?;
     let expires = retention.is_known && configs.get("message.timestamp.type")? == "CreateTime";
-    expires.then(|| segment.max(max_age))
+    expires.then_some(max_age)
 }
 
 #[cfg(test)]
