@@ -129,13 +129,9 @@ impl RiderState for Count {
 }
 
 fn output_of(record: &Record, topic: &Arc<str>) -> Output {
-    let source = Source {
-        input: (record.partition(), record.offset()),
-        member: process::id().to_string(),
-    };
     Output::to(Arc::clone(topic))
         .key(record.key().expect("input records have a key"))
-        .value(source.to_string())
+        .value(Source::of(record).to_string())
 }
 
 /// Writes the record and commit events in the format of `keyway run --events`.

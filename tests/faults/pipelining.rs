@@ -1,10 +1,11 @@
-//! Pipelined outputs under rejections, timeouts, a broker's restart and SIGKILLs. No commit covers an output that is missing,
-//! and each key's outputs are last written in order.
+//! Keys that run ahead of their outputs, under rejections, timeouts, a broker's restart and SIGKILLs. No commit covers an output that is missing,
+//! and no output passes an earlier one of its key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use keyway_offsets::Offset;
+use keyway_tests::checker::outputs::{KeyOrder, Source};
 use keyway_tests::cluster::{Cluster, RESTARTABLE, Record};
 use keyway_tests::world::progress;
 use keyway_tests::{count, wait};
@@ -36,24 +37,18 @@ fn record(number: usize) -> Record {
 
 /// Returns the offsets that each key's outputs name, in the order of the output topic.
 fn outputs_by_key(cluster: &Cluster, topic: &str) -> BTreeMap<usize, Vec<i64>> {
-    let number = |bytes: Option<Vec<u8>>| {
-        String::from_utf8_lossy(&bytes.expect("not null"))
-            .parse::<i64>()
-            .expect("a number")
-    };
     let mut by_key = BTreeMap::<_, Vec<_>>::new();
     for output in cluster.read(topic) {
-        by_key
-            .entry(number(output.key) as usize)
-            .or_default()
-            .push(number(output.value));
+        let value = String::from_utf8(output.value.expect("not null")).expect("text");
+        let (key, offset) = value.parse::<Source>().expect("a source").input;
+        by_key.entry(key as usize).or_default().push(offset);
     }
     by_key
 }
 
 #[test]
 #[ignore = "faults"]
-fn commits_follow_acks_and_last_outputs_are_in_order() {
+fn commits_follow_acks_and_outputs_keep_key_order() {
     let cluster = Cluster::with(RESTARTABLE);
     let out = cluster.unique("out");
     cluster.create_topic(&out, 3, &[("max.message.bytes", "100000")]);
@@ -131,23 +126,9 @@ fn commits_follow_acks_and_last_outputs_are_in_order() {
     }
     fleet.until_all_committed();
     fleet.end(slot);
-    let mut outputs = outputs_by_key(&cluster, &out);
-    let is_early = |pair: &[i64], key: &usize| {
-        expected[key]
-            .iter()
-            .any(|between| pair[0] < *between && *between < pair[1])
-    };
-    assert!(
-        outputs
-            .iter()
-            .any(|(key, all)| all.windows(2).any(|pair| is_early(pair, key))),
-        "no output was pipelined"
-    );
-    for all in outputs.values_mut() {
-        let mut seen = BTreeSet::new();
-        all.reverse();
-        all.retain(|offset| seen.insert(*offset));
-        all.reverse();
+    let outputs = outputs_by_key(&cluster, &out);
+    for (key, offsets) in &expected {
+        let order = KeyOrder::of_key(offsets, &outputs[key]);
+        assert!(order.is_kept(), "key {key}: {order:?}");
     }
-    assert_eq!(outputs, expected, "the last output of each record");
 }

@@ -1,4 +1,4 @@
-//! Outputs during an outage, while partitions move. Each key's last output must be its newest.
+//! Outputs during an outage, while partitions move. No output may pass an earlier one of its key, and each key must end on its newest.
 
 mod case;
 mod first_writes;
@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use keyway::Exhausted;
+use keyway_tests::checker::outputs::KeyOrder;
 use keyway_tests::cluster::Cluster;
 use keyway_tests::count;
 use keyway_tests::proxy::{OFFSET_COMMIT, Outage, PRODUCE};
@@ -139,10 +140,11 @@ fn request_on_the_wire_is_abandoned() {
         );
         case.proxy.hold(None);
         for (key, versions) in case.finish([first, second]) {
-            assert!(versions.contains(&3), "key {key}: {versions:?}");
-            if kept.contains(&(key % PARTITIONS)) {
-                assert_eq!(versions.last(), Some(&3), "key {key}: {versions:?}");
+            let mut order = KeyOrder::of_key(&case.all_versions(), &versions);
+            if !kept.contains(&(key % PARTITIONS)) {
+                order.old_ends = 0;
             }
+            assert!(order.is_kept(), "key {key}: {versions:?}");
         }
     });
 }

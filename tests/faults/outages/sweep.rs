@@ -3,6 +3,7 @@
 use std::time::Duration;
 use std::{iter, thread};
 
+use keyway_tests::checker::outputs::KeyOrder;
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::proxy::Outage;
 use keyway_tests::random::{Random, seed};
@@ -83,7 +84,7 @@ impl Scenario {
 
 #[test]
 #[ignore = "long"]
-fn last_output_is_newest() {
+fn outputs_keep_key_order() {
     let mut random = Random::of(seed("KEYWAY_FAULT_SEED"));
     let cluster = Cluster::with(Config {
         nodes: 3,
@@ -124,7 +125,7 @@ fn last_output_is_newest() {
     }
 }
 
-/// Runs the scenarios at the same time, and describes those in which a key ends on an old output or misses one.
+/// Runs the scenarios at the same time, and describes those in which a key's outputs are out of order or missing.
 fn run_round(
     cluster: &Cluster,
     scenarios: Vec<Scenario>,
@@ -144,9 +145,8 @@ fn run_round(
     let violations = map_concurrently(ran, |(scenario, case, members)| {
         let all = case.all_versions();
         let mut outputs = case.finish(members.into_iter().flatten()).into_iter();
-        let (key, versions) = outputs.find(|(_, versions)| {
-            versions.last() != all.last() || !all.iter().all(|version| versions.contains(version))
-        })?;
+        let (key, versions) =
+            outputs.find(|(_, versions)| !KeyOrder::of_key(&all, versions).is_kept())?;
         Some(format!("{scenario:?}: key {key} has {versions:?}"))
     });
     violations.into_iter().flatten().collect()

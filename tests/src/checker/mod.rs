@@ -14,7 +14,7 @@
 //! The invariants are the commit protocol's guarantees: finished work in an acknowledged commit never runs again,
 //! nothing unfinished is committed, and records of one key run in order, one at a time.
 //!
-//! Exactly-once processing is checked from the topics, not from the logs: [`outputs`].
+//! Outputs are checked from the topics, not from the logs: [`outputs`].
 
 mod committed;
 mod coverage;

@@ -3,6 +3,10 @@
 //!
 //! Each output names its input record ([`Source`]). So one pass over the topic finds records with no output or with
 //! several, outputs out of key order, and outputs that are visible before the commit that covers their record.
+//!
+//! [`KeyOrder`] checks at-least-once outputs.
+
+mod key_order;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -11,6 +15,7 @@ use std::str::FromStr;
 
 use keyway_offsets::{HoleMap, Offset};
 
+pub use self::key_order::KeyOrder;
 use super::coverage;
 use crate::cluster::{Committed, Received};
 
@@ -24,6 +29,16 @@ pub struct Source {
     pub input: Input,
     /// The member that handled it.
     pub member: String,
+}
+
+impl Source {
+    /// Returns the source of an output that this process makes from `record`.
+    pub fn of(record: &keyway::Record) -> Self {
+        Self {
+            input: (record.partition(), record.offset()),
+            member: std::process::id().to_string(),
+        }
+    }
 }
 
 impl fmt::Display for Source {
