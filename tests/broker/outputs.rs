@@ -1,5 +1,6 @@
 //! Outputs on a real broker: their content, a missing output topic, and batches that the broker rejects.
 
+mod order;
 mod quota;
 
 use std::time::Duration;

@@ -1,6 +1,10 @@
 //! With transactions, each payment has one row and one event. As a control, each fault loses events if they are not stored.
 
+use std::time::Duration;
+
+use keyway_tests::checker::outputs::KeyOrder;
 use keyway_tests::postgres::Postgres;
+use keyway_tests::proxy::Proxy;
 use keyway_tests::wait;
 use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
 
@@ -43,6 +47,13 @@ fn verify(scenario: fn(&mut Ledger<'_>)) {
 }
 
 pub(crate) fn events(ledger: &Ledger<'_>) -> Vec<i64> {
+    let mut amounts = amounts(ledger);
+    amounts.sort_unstable();
+    amounts
+}
+
+/// Returns the events' amounts in the order of their topic.
+fn amounts(ledger: &Ledger<'_>) -> Vec<i64> {
     let (cluster, topic) = (ledger.cluster, &ledger.events);
     wait::until("open transactions to end", TIMEOUT, || {
         (!cluster.is_in_a_transaction(topic)).then_some(())
@@ -51,9 +62,7 @@ pub(crate) fn events(ledger: &Ledger<'_>) -> Vec<i64> {
         .read(topic)
         .into_iter()
         .map(|it| String::from_utf8(it.value.unwrap()));
-    let mut amounts = Vec::from_iter(values.map(|it| it.unwrap().trim().parse().unwrap()));
-    amounts.sort_unstable();
-    amounts
+    Vec::from_iter(values.map(|it| it.unwrap().trim().parse().unwrap()))
 }
 
 fn member(ledger: &Ledger<'_>) -> Member {
@@ -108,10 +117,7 @@ fn lost_commit_responses() {
 fn rejected_outputs() {
     verify(|ledger| {
         // The limit must let transaction markers pass, so the events are large, also when compressed.
-        let mut random = fastrand::Rng::with_seed(1);
-        ledger.padding = (0..4_000)
-            .filter_map(|_| random.choice([' ', '\t', '\n', '\r']))
-            .collect();
+        ledger.padding = incompressible_whitespace(4_000);
         limit_events(ledger, "500");
         let member = member(ledger);
         ledger.pay_to((0..4).chain(0..4));
@@ -119,6 +125,43 @@ fn rejected_outputs() {
         limit_events(ledger, "1000000");
         ledger.finish(member);
     });
+}
+
+/// Without transactions, the payments behind a rejected event run again, and get their events from their receipts.
+#[test]
+#[ignore = "receipts"]
+fn no_event_passes_a_rejected_one() {
+    const HOT_ACCOUNTS: i64 = 4;
+    for_each_handler(&[Variant::Outbox, Variant::Sqlx], |handler| {
+        let mut ledger = Ledger::new(Postgres::shared(), handler);
+        limit_events(&ledger, "2000");
+        for (padding, each) in [(0, 10), (16_000, 1), (0, 30)] {
+            ledger.padding = incompressible_whitespace(padding);
+            ledger.pay_to((0..each).flat_map(|_| 0..HOT_ACCOUNTS));
+        }
+        // Each round trip lets later payments run ahead.
+        let proxy = Proxy::with_round_trip(ledger.cluster, Duration::from_millis(200));
+        let member = ledger.member_with(|options| options.brokers = proxy.address());
+        member.until_logged("this fails the record's attempt");
+        limit_events(&ledger, "1000000");
+        ledger.finish(member);
+        assert_eq!(ledger.errors(), [].into());
+        let events = amounts(&ledger);
+        for account in 0..HOT_ACCOUNTS {
+            let is_its = |cents: &i64| (cents - 1) % HOT_ACCOUNTS == account;
+            let paid = Vec::from_iter((1..=ledger.payments).filter(is_its));
+            let written = Vec::from_iter(events.iter().copied().filter(is_its));
+            let order = KeyOrder::of_key(&paid, &written);
+            assert!(order.is_kept(), "account {account}: {order:?}");
+        }
+    });
+}
+
+fn incompressible_whitespace(length: usize) -> String {
+    let mut random = fastrand::Rng::with_seed(1);
+    (0..length)
+        .filter_map(|_| random.choice([' ', '\t', '\n', '\r']))
+        .collect()
 }
 
 fn limit_events(ledger: &Ledger<'_>, bytes: &str) {

@@ -42,6 +42,7 @@ mod process;
 mod produce;
 mod quotas;
 mod read;
+mod reassignments;
 mod settings;
 mod tls;
 mod topics;
@@ -164,6 +165,30 @@ impl Cluster {
         })
     }
 
+    /// Returns a shared cluster of three nodes, which no test may kill or pause. It has no topic auto-creation, and is
+    /// [`PROTECTED`], but a resource without ACLs is open to everyone.
+    pub fn replicated() -> &'static Cluster {
+        static SHARED: OnceLock<Cluster> = OnceLock::new();
+        let properties = [
+            ("allow.everyone.if.no.acl.found", "true"),
+            ("auto.create.topics.enable", "false"),
+            // A busy machine must cause no failover. The heartbeat's interval is also its timeout.
+            ("broker.session.timeout.ms", "600000"),
+            ("broker.heartbeat.interval.ms", "5000"),
+            ("initial.broker.registration.timeout.ms", "300000"),
+            ("controller.quorum.fetch.timeout.ms", "60000"),
+        ];
+        SHARED.get_or_init(|| {
+            let mut cluster = Cluster::with(Config {
+                nodes: 3,
+                properties: &[PROTECTED.properties, &properties].concat(),
+                ..PROTECTED
+            });
+            cluster.admin = admin_client(cluster.plain_client(), true);
+            cluster
+        })
+    }
+
     /// Starts a dedicated cluster, which stops when dropped. It is never the one in `KEYWAY_BROKERS`, whose settings
     /// are fixed.
     pub fn with(config: Config<'_>) -> Cluster {
@@ -212,16 +237,7 @@ impl Cluster {
     ) -> Cluster {
         let own = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
         let properties: Vec<_> = config.client.iter().map(own).collect();
-        let mut admin = client_with(&bootstrap, &properties);
-        if config.nodes == 1 {
-            // All tests share this connection. By default one poll that times out closes it, and fails the others' requests.
-            admin.set("socket.max.fails", "0");
-            // It caps the timeout of each admin request.
-            admin.set("socket.timeout.ms", WAIT_TIMEOUT.as_millis().to_string());
-        }
-        let admin = admin
-            .create()
-            .expect("an admin client needs no network to be created");
+        let admin = admin_client(client_with(&bootstrap, &properties), config.nodes == 1);
         Cluster {
             bootstrap,
             client: properties,
@@ -370,6 +386,19 @@ impl fmt::Debug for Cluster {
             .field("bootstrap", &self.bootstrap)
             .finish_non_exhaustive()
     }
+}
+
+/// A patient client waits for a slow node, instead of trying another.
+fn admin_client(mut config: ClientConfig, is_patient: bool) -> AdminClient<DefaultClientContext> {
+    if is_patient {
+        // All tests share this connection. By default one poll that times out closes it, and fails the others' requests.
+        config.set("socket.max.fails", "0");
+        // It caps the timeout of each admin request.
+        config.set("socket.timeout.ms", WAIT_TIMEOUT.as_millis().to_string());
+    }
+    config
+        .create()
+        .expect("an admin client needs no network to be created")
 }
 
 /// Returns a client configuration for a cluster at these addresses.

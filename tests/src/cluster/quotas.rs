@@ -8,7 +8,6 @@ use super::{Cluster, WAIT_TIMEOUT};
 impl Cluster {
     /// Sets a quota, such as `producer_byte_rate`, of one client id with a raw request, since librdkafka has no API for it.
     pub fn set_quota(&self, client_id: &str, name: &str, value: f64) {
-        let string = |text: &str| [&(text.len() as i16).to_be_bytes(), text.as_bytes()].concat();
         let one = 1_i32.to_be_bytes();
         let request = [
             // AlterClientQuotas, version 0, correlation id 1, no client id.
@@ -24,6 +23,12 @@ impl Cluster {
             &[0, 0],
         ]
         .concat();
+        // Correlation id, throttle time, entry count, and the entry's error code.
+        assert_eq!(self.raw_request(&request)[12..14], [0, 0]);
+    }
+
+    /// Logs in to the first node if the cluster requires that, sends a request and returns its response.
+    pub(super) fn raw_request(&self, request: &[u8]) -> Vec<u8> {
         let broker = self.bootstrap().split(',').next().expect("a broker");
         let mut connection = TcpStream::connect(broker).expect("the broker accepts the connection");
         connection
@@ -49,9 +54,12 @@ impl Cluster {
                 .concat(),
             );
         }
-        // Correlation id, throttle time, entry count, and the entry's error code.
-        assert_eq!(exchange(&mut connection, &request)[12..14], [0, 0]);
+        exchange(&mut connection, request)
     }
+}
+
+fn string(text: &str) -> Vec<u8> {
+    [&(text.len() as i16).to_be_bytes(), text.as_bytes()].concat()
 }
 
 /// Sends a request and returns its response, both without their size.

@@ -37,10 +37,16 @@ impl Cluster {
 
     /// Like [`create_topic`](Self::create_topic), with one partition whose only replica is on this node.
     pub fn create_topic_on(&self, name: &str, node: i32) {
+        self.create_unreplicated_topic(name, &[node]);
+    }
+
+    /// Like [`create_topic_on`](Self::create_topic_on), with one partition for each of these nodes.
+    pub fn create_unreplicated_topic(&self, name: &str, nodes: &[i32]) {
+        let replicas = Vec::from_iter(nodes.chunks(1));
         self.create(&NewTopic::new(
             name,
-            1,
-            TopicReplication::Variable(&[&[node]]),
+            nodes.len() as i32,
+            TopicReplication::Variable(&replicas),
         ));
     }
 
