@@ -140,9 +140,7 @@ fn child() {
         "stage" => return run_stage(&client, group, topic),
         "failed start" => {
             // Only the producer rejects this, when the consumer already exists.
-            let keyway = builder
-                .property("linger.ms", "5000")
-                .property("message.timeout.ms", "1000");
+            let keyway = builder.property("retries", "0");
             let keyway = keyway.build().expect("valid so far");
             return assert_closes_clients(|| assert!(keyway.start().is_err()));
         }

@@ -124,8 +124,7 @@ fn paused_member_survives_recreation() {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Writes {
-    Serial,
-    Pipelined,
+    AtLeastOnce,
     Transactional,
     DeadLetters,
     Standalone,
@@ -134,14 +133,14 @@ enum Writes {
 #[test]
 #[ignore = "brokers, large"]
 fn recreated_output_is_written() {
-    use Writes::{DeadLetters, Pipelined, Serial, Standalone, Transactional};
+    use Writes::{AtLeastOnce, DeadLetters, Standalone, Transactional};
     let cluster = Cluster::with(Config {
         nodes: 3,
         ..Config::default()
     });
     let mut cases = Vec::new();
     for protocol in Protocol::ALL {
-        for writes in [Serial, Pipelined, Transactional, DeadLetters, Standalone] {
+        for writes in [AtLeastOnce, Transactional, DeadLetters, Standalone] {
             let out = cluster.unique("out");
             cluster.create_topic_on(&out, 2);
             cases.push((out, protocol, writes));
@@ -171,8 +170,7 @@ fn recreate_output(world: &World<'_>, out: &str, protocol: Protocol, writes: Wri
             let builder =
                 builder.handler(move |record: &Record| Output::copy_of(record, to.as_str()));
             match writes {
-                Writes::Serial | Writes::Standalone => builder,
-                Writes::Pipelined => builder.pipeline_outputs(),
+                Writes::AtLeastOnce | Writes::Standalone => builder,
                 Writes::Transactional => {
                     builder.commit_mode(CommitMode::Transactional(Duration::from_millis(100)))
                 }

@@ -9,7 +9,7 @@
 //! | `paused` | a member is paused for longer than its session, and then resumes |
 //! | `rounds` | all of these at random, from a seed, while records keep arriving |
 //! | `exactly_once` | a `pipeline` of three members with an output for each record, under all of these faults (a short test, and a long one that is ignored by default) |
-//! | `pipelining` | `pipeline_outputs` under rejected outputs, timeouts, a broker's restart and SIGKILLs |
+//! | `pipelining` | keys that run ahead of their outputs, under rejected outputs, timeouts, a broker's restart and SIGKILLs |
 //! | `outages` | members that can't write or are cut off, while others join and leave (short tests, and a long one on three brokers) |
 //! | `stream_time` | the README's rider supplier through SIGKILLs, rebalances and idle restarts |
 //! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced, in both scopes and commit modes. One member on a backlog: two SIGKILLs |

@@ -19,7 +19,7 @@ const RECORDS_PER_FAULT: usize = 3_000;
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
-    /// The broker does not respond for longer than `message.timeout.ms`.
+    /// The broker does not respond until outputs are reported as late.
     Timeout,
     BrokerRestart,
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Keyway, Ordering, Retry};
+use keyway::{Builder, DeadLetters, Exhausted, Keyway, Retry};
 use keyway_tests::telemetry;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,23 +23,6 @@ fn warnings(builder: Builder, words: &str) -> usize {
     let built = tracing::info_span!("build", id).in_scope(|| builder.build());
     drop(built.expect("a valid configuration"));
     telemetry::logged(&[&format!("build{{id={id}}}"), "WARN", words]).len()
-}
-
-#[test]
-fn pipelining_with_expiry() {
-    let expiring = || builder().expire_after(SECOND, Exhausted::Skip);
-    let both = || expiring().pipeline_outputs();
-    let builders = [
-        both(),
-        both().commit_mode(CommitMode::Transactional(SECOND)),
-        both().ordering(Ordering::Unordered),
-        expiring(),
-        builder().pipeline_outputs(),
-    ];
-    assert_eq!(
-        builders.map(|it| warnings(it, "old output")),
-        [1, 0, 0, 0, 0]
-    );
 }
 
 #[test]

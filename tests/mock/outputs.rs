@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
+use keyway::trace::{Bridge, Operation, OperationKind, TraceContext, Tracing};
 use keyway::{
     Builder, ClientError, CommitMode, DeadLetters, DeniedWhat, Exhausted, NotReady, Observer,
     Outcome, Output, Record, Retry, StartError, Status, StopReason, TopicPartition,
@@ -15,6 +16,7 @@ use keyway::{
 use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
 use keyway_tests::{count, wait};
+use tracing::Span;
 
 use crate::world::{WAIT_TIMEOUT, World, without_timeouts};
 
@@ -145,7 +147,6 @@ fn rejected_output_fails_attempt_and_shows() {
     run.until_status("recovery", |status| {
         status.send_error.is_none() && status.health.not_ready.is_empty()
     });
-    run.seen.assert_key_order();
     run.stop();
     assert_once_and_in_order(&read_outputs(&world), 4);
 }
@@ -263,26 +264,40 @@ fn revoke_cancels_resends() {
     world
         .broker
         .fail_requests(MockRequest::Heartbeat, &[MockFault::RebalanceInProgress]);
-    wait::until("the old sends to be cancelled", WAIT_TIMEOUT, || {
-        let failures = run.seen.failures();
-        let left = |text: &&String| text.contains("was revoked or lost");
-        count::exactly(failures.iter().filter(left).count(), 5).then_some(())
+    wait::until("the records to start again", WAIT_TIMEOUT, || {
+        count::exactly(run.seen.started().len(), 10).then_some(())
     });
+    assert_eq!(
+        run.seen.failures(),
+        [""; 0],
+        "an unsent output is no failure"
+    );
     world.broker.clear_faults(MockRequest::Produce);
     world.until_committed(5);
     run.stop();
     assert_once_and_in_order(&read_outputs(&world), 5);
 }
 
-/// Counts failed attempts, and keeps their number at the first release of a partition.
+/// Counts the sends that have ended, and keeps their number at the first release of a partition.
 #[derive(Clone, Default)]
-struct FailedAtRelease(Arc<(AtomicUsize, OnceLock<usize>)>);
+struct EndedAtRelease(Arc<(AtomicUsize, OnceLock<usize>)>);
 
-impl Observer for FailedAtRelease {
-    fn failed(&self, _: &Record, _: &str) {
-        self.0.0.fetch_add(1, Ordering::Relaxed);
+impl Bridge for EndedAtRelease {
+    fn link(&self, _: &Span, _: &TraceContext) {}
+
+    fn set_parent(&self, _: &Span, _: &TraceContext) {}
+
+    fn context(&self, _: &Span) -> Option<TraceContext> {
+        None
     }
 
+    fn ended(&self, operation: &Operation<'_>) {
+        let is_send = operation.kind == OperationKind::Send;
+        self.0.0.fetch_add(is_send.into(), Ordering::Relaxed);
+    }
+}
+
+impl Observer for EndedAtRelease {
     fn left(&self, _: &TopicPartition) {
         self.0.1.get_or_init(|| self.0.0.load(Ordering::Relaxed));
     }
@@ -291,11 +306,12 @@ impl Observer for FailedAtRelease {
 #[test]
 fn release_waits_for_purge() {
     let world = world(5, 5).with_short_sessions();
-    let seen = FailedAtRelease::default();
-    // The outputs stay in librdkafka's queue.
+    let seen = EndedAtRelease::default();
+    // The outputs stay in their queue.
     let builder = echoing(world.builder()).property("linger.ms", "600000");
     let builder = builder
         .revoke_wait(Duration::from_secs(2))
+        .tracing(Tracing::new().bridge(seen.clone()))
         .observer(seen.clone());
     let engine = builder
         .build()

@@ -65,7 +65,7 @@ impl Saga {
     /// Runs a writer until this many orders remain. Returns its payments.
     fn write(&mut self, program: &Path, handler: &str, remaining: usize) -> Vec<Received> {
         let options = [
-            &["--causal", "--write-lineage", "--pipeline-outputs"][..],
+            &["--causal", "--write-lineage"][..],
             &["--output", &self.payments.topic, "--handler", handler],
         ];
         let arguments = run_arguments(&self.writer, &options.concat());

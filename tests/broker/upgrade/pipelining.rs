@@ -22,26 +22,27 @@ fn takeovers_repeat_no_output() {
     let proxy = Proxy::start(cluster);
     let (brokers, group, topic) = (proxy.address(), &world.group, &world.topic);
     let line = format!("run --brokers {brokers} --group {group} --topic {topic} --output {out}");
-    let arguments = |handler| {
-        Vec::from_iter(
-            line.split(' ')
-                .chain(["--pipeline-outputs", "--handler", handler]),
-        )
+    let arguments = |program, handler| {
+        let flag = (program == previous).then_some("--pipeline-outputs");
+        Vec::from_iter(line.split(' ').chain(flag).chain(["--handler", handler]))
     };
     let mut logs = Vec::new();
 
     for program in [current, previous, current] {
         let first = world.produced().len();
         produce_numbered(&world);
-        let end = world.produced().len();
+        // The member gets as many records again.
+        let end = 2 * world.produced().len() - first;
         let healthy = (first..end).filter(|offset| !offset.is_multiple_of(KEYS));
         let expected = BTreeSet::from_iter(healthy.chain([0]).map(|offset| offset as i64));
-        let written = cluster.end_offsets(&out);
 
-        proxy.hold(Some(PRODUCE));
-        let log = run_until(program, &arguments(STUCK_KEY_HANDLER), |events| {
-            // Without pipelining, only the first record of each key would start.
-            wait::until("all starts before any ack", WAIT_TIMEOUT, || {
+        let log = run_until(program, &arguments(program, STUCK_KEY_HANDLER), |events| {
+            // Keys run ahead once their topic has acknowledged an output.
+            until_holes(&world, world.produced().len() / KEYS);
+            let written = cluster.end_offsets(&out);
+            proxy.hold(Some(PRODUCE));
+            produce_numbered(&world);
+            wait::until("all starts before another ack", WAIT_TIMEOUT, || {
                 let started = started_offsets(&EventLog::read(events));
                 count::exactly(expected.difference(&started).count(), 0).then_some(())
             });
@@ -58,7 +59,7 @@ fn takeovers_repeat_no_output() {
         logs.push(log);
     }
 
-    logs.push(run_until(previous, &arguments("noop"), |_| {
+    logs.push(run_until(previous, &arguments(previous, "noop"), |_| {
         until_holes(&world, 0);
     }));
     assert_each_finished_once(&world, logs, &PIPELINED);

@@ -13,7 +13,7 @@
 //!
 //! With `poison=DEATH dead=TOPIC [with=FEATURES]`, some records kill the process (`poison.rs`).
 //!
-//! With `pipelined=TOPIC`, records have pipelined outputs (`pipelined.rs`).
+//! With `pipelined=TOPIC`, records have outputs, and some of those are rejected (`pipelined.rs`).
 //!
 //! With `rider-state=true`, a rider state adds up each partition's records (`rider_state.rs`).
 //!

@@ -1,4 +1,4 @@
-//! A handler with pipelined outputs, some of which the broker rejects.
+//! A handler whose keys run ahead of their outputs, some of which the broker rejects.
 
 use std::sync::Arc;
 use std::thread;
@@ -12,9 +12,7 @@ const TOO_LARGE: usize = 200_000;
 
 /// Sends each record's [`Source`] to `topic`, unless the record has no value. The first attempt at the value `large` is rejected.
 pub(crate) fn configure(builder: Builder, topic: Arc<str>, work: Duration) -> Builder {
-    let builder = builder
-        .pipeline_outputs()
-        .retry_delay(Duration::from_millis(20));
+    let builder = builder.retry_delay(Duration::from_millis(20));
     builder
         .property("compression.type", "none")
         .handler(move |record: &Record| {

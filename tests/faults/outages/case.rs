@@ -19,14 +19,13 @@ pub(super) struct Case<'c> {
     pub(super) proxy: Proxy,
     output_topic: String,
     protocol: Protocol,
-    is_pipelined: bool,
     /// The number of records of each key. Their values count from zero.
     versions: usize,
 }
 
 impl<'c> Case<'c> {
     /// The output topic accepts writes only while all brokers are in sync.
-    pub(super) fn new(cluster: &'c Cluster, protocol: Protocol, is_pipelined: bool) -> Self {
+    pub(super) fn new(cluster: &'c Cluster, protocol: Protocol) -> Self {
         let output_topic = cluster.unique("out");
         let nodes = cluster.bootstrap().split(',').count().to_string();
         cluster.create_topic(&output_topic, 3, &[("min.insync.replicas", &nodes)]);
@@ -35,27 +34,21 @@ impl<'c> Case<'c> {
             proxy: Proxy::start(cluster),
             output_topic,
             protocol,
-            is_pipelined,
             versions: 0,
         }
     }
 
     pub(super) fn member(&self, name: &str) -> MemberBuilder {
-        let (topic, is_pipelined) = (self.output_topic.clone(), self.is_pipelined);
+        let topic = self.output_topic.clone();
         let member = self.world.member(name).protocol(self.protocol);
         member
             .property("reconnect.backoff.max.ms", "1000")
             .property("fetch.wait.max.ms", "500")
             .property("topic.metadata.refresh.interval.ms", "300000")
             .with(move |builder| {
-                let builder = builder
+                builder
                     .revoke_wait(REVOKE_WAIT)
-                    .handler(move |record: &Record| Output::copy_of(record, topic.as_str()));
-                if is_pipelined {
-                    builder.pipeline_outputs()
-                } else {
-                    builder
-                }
+                    .handler(move |record: &Record| Output::copy_of(record, topic.as_str()))
             })
     }
 

@@ -13,17 +13,16 @@ use keyway_tests::world::World;
 const KEYS: u8 = 5;
 const VERSIONS: u8 = 3;
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug)]
 enum Mode {
-    Serial,
-    Pipelined,
+    AtLeastOnce,
     Transactional,
 }
 
 #[test]
 fn rejected_outputs_are_resent() {
     thread::scope(|scope| {
-        for mode in [Mode::Serial, Mode::Pipelined, Mode::Transactional] {
+        for mode in [Mode::AtLeastOnce, Mode::Transactional] {
             for rejected in [0, 1, 3] {
                 scope.spawn(move || assert_all_written(mode, rejected));
             }
@@ -50,8 +49,7 @@ fn assert_all_written(mode: Mode, rejected: usize) {
             let builder =
                 builder.handler(move |record: &Record| Output::copy_of(record, to.as_str()));
             match mode {
-                Mode::Serial => builder,
-                Mode::Pipelined => builder.pipeline_outputs(),
+                Mode::AtLeastOnce => builder,
                 Mode::Transactional => {
                     builder.commit_mode(CommitMode::Transactional(Duration::from_millis(100)))
                 }
@@ -68,15 +66,6 @@ fn assert_all_written(mode: Mode, rejected: usize) {
     for key in 0..KEYS {
         let of_key = outputs.iter().filter(|output| digit(&output.key) == key);
         let versions = Vec::from_iter(of_key.map(|output| digit(&output.value)));
-        // In a pipeline, the records behind a resent one run again.
-        let is_right = if mode == Mode::Pipelined && rejected > 0 {
-            versions.last() == all.last() && all.iter().all(|it| versions.contains(it))
-        } else {
-            versions == all
-        };
-        assert!(
-            is_right,
-            "{mode:?}, {rejected} rejected: key {key} has {versions:?}"
-        );
+        assert_eq!(versions, all, "{mode:?}, {rejected} rejected: key {key}");
     }
 }

@@ -10,7 +10,6 @@ mod threads;
 use std::thread;
 use std::time::Duration;
 
-use keyway::Exhausted;
 use keyway_tests::checker::outputs::KeyOrder;
 use keyway_tests::cluster::Cluster;
 use keyway_tests::count;
@@ -19,19 +18,12 @@ use keyway_tests::world::{Member, Protocol};
 
 use self::case::{Case, KEYS, PARTITIONS};
 
-/// Runs a test under each protocol, with and without pipelining.
-fn in_each_mode(test: impl Fn(Case<'_>, Protocol) + Sync) {
+/// Runs a test under each protocol.
+fn under_each_protocol(test: impl Fn(Case<'_>, Protocol) + Sync) {
     thread::scope(|scope| {
         for &protocol in Protocol::selected() {
-            for is_pipelined in [false, true] {
-                let test = &test;
-                scope.spawn(move || {
-                    test(
-                        Case::new(Cluster::start(), protocol, is_pipelined),
-                        protocol,
-                    );
-                });
-            }
+            let test = &test;
+            scope.spawn(move || test(Case::new(Cluster::start(), protocol), protocol));
         }
     });
 }
@@ -51,7 +43,7 @@ fn assert_once_and_in_order(case: &Case<'_>, members: impl IntoIterator<Item = M
 
 #[test]
 fn revoke_purges_outputs() {
-    in_each_mode(|mut case, protocol| {
+    under_each_protocol(|mut case, protocol| {
         let first = case.start_first(|member| member);
         case.proxy.set_outage(Some(Outage::Writes));
         case.produce(3);
@@ -69,7 +61,7 @@ fn revoke_purges_outputs() {
 #[test]
 #[ignore = "faults"]
 fn disconnected_member_purges_outputs() {
-    in_each_mode(|mut case, _| {
+    under_each_protocol(|mut case, _| {
         let lease = Duration::from_secs(4);
         let first = case.start_first(|member| {
             member
@@ -91,7 +83,7 @@ fn disconnected_member_purges_outputs() {
 #[test]
 #[ignore = "faults"]
 fn renewed_lease_resends_in_order() {
-    in_each_mode(|mut case, _| {
+    under_each_protocol(|mut case, _| {
         let lease = Duration::from_secs(3);
         let first = case.start_first(|member| member.with(move |builder| builder.lease(lease)));
         case.proxy.set_outage(Some(Outage::Writes));
@@ -116,7 +108,7 @@ fn renewed_lease_resends_in_order() {
 #[test]
 #[ignore = "faults"]
 fn request_on_the_wire_is_abandoned() {
-    in_each_mode(|mut case, _| {
+    under_each_protocol(|mut case, _| {
         let first = case.start_first(|member| {
             member
                 .property("message.timeout.ms", "0")
@@ -149,19 +141,18 @@ fn request_on_the_wire_is_abandoned() {
     });
 }
 
-/// The outage lasts until it is reported, which takes 30 s.
+/// The outage lasts until the outputs are reported as late. They are neither dropped nor reordered.
 #[test]
 #[ignore = "faults"]
-fn pipelined_outputs_outlast_outage() {
-    let mut case = Case::new(Cluster::start(), Protocol::selected()[0], true);
-    let max_age = Duration::from_secs(25);
-    let first = case.start_first(|member| {
-        member.with(move |builder| builder.expire_after(max_age, Exhausted::Skip))
-    });
+fn outputs_outlast_message_timeout() {
+    let mut case = Case::new(Cluster::start(), Protocol::selected()[0]);
+    let first = case.start_first(|member| member.property("message.timeout.ms", "2000"));
     case.proxy.set_outage(Some(Outage::Writes));
     case.produce(10);
     first.until("the send error", |status| status.send_error.is_some());
     case.proxy.set_outage(None);
     first.until("recovery", |status| status.send_error.is_none());
     assert_once_and_in_order(&case, [first]);
+    let calls = case.world.seen(|seen| seen.started_by("first").len());
+    assert_eq!(calls, 11 * KEYS, "no call is repeated");
 }

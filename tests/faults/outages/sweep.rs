@@ -35,7 +35,6 @@ enum Change {
 #[derive(Clone, Copy, Debug)]
 struct Scenario {
     protocol: Protocol,
-    is_pipelined: bool,
     sets_message_timeout: bool,
     /// `None` if a broker is killed instead, so that no member can write.
     outage: Option<Outage>,
@@ -107,18 +106,15 @@ fn outputs_keep_key_order() {
     {
         let mut scenarios = Vec::new();
         for change in [Change::None, Change::Join, Change::Leave, Change::CutOff] {
-            for is_pipelined in [false, true] {
-                scenarios.push(Scenario {
-                    protocol: random.pick(Protocol::selected()),
-                    is_pipelined,
-                    sets_message_timeout: random.pick(&[false, true]),
-                    outage: killed_node
-                        .is_none()
-                        .then(|| random.pick(&[Outage::Writes, Outage::Writes, Outage::Acks])),
-                    millis: random.below(millis.clone()),
-                    change,
-                });
-            }
+            scenarios.push(Scenario {
+                protocol: random.pick(Protocol::selected()),
+                sets_message_timeout: random.pick(&[false, true]),
+                outage: killed_node
+                    .is_none()
+                    .then(|| random.pick(&[Outage::Writes, Outage::Writes, Outage::Acks])),
+                millis: random.below(millis.clone()),
+                change,
+            });
         }
         let violations = run_round(&cluster, scenarios, killed_node);
         assert!(violations.is_empty(), "{violations:#?}");
@@ -132,7 +128,7 @@ fn run_round(
     killed_node: Option<usize>,
 ) -> Vec<String> {
     let started = map_concurrently(scenarios, |scenario| {
-        let mut case = Case::new(cluster, scenario.protocol, scenario.is_pipelined);
+        let mut case = Case::new(cluster, scenario.protocol);
         let first = case.start_first(|member| scenario.configure(member, true));
         (scenario, case, first)
     });

@@ -237,7 +237,6 @@ fn sent(builder: Builder, value: &str, headers: &Headers) -> Headers {
 fn payments() -> Builder {
     member(NO_BROKERS, "payments", &["orders"])
         .causal(Causal::default().write_lineage().dead_letters_settle())
-        .pipeline_outputs()
 }
 
 fn pay(order: &Record) -> Outcome {
