@@ -136,7 +136,7 @@ fn backlogged_lane_stops_running_ahead() {
     let mut fixture = five_in_pipeline(pool(4));
     let at = fixture.outputs_in_flight[&(0, 4)].at;
     fixture.core.outputs_backlogged(&[at]);
-    fixture.arrive_range(0, 5..7, |offset| u64::from(offset == 6));
+    fixture.arrive_range(0, 5..7, |offset| i64::from(offset == 6));
     assert_eq!(fixture.running(), [6], "only the other key");
     fixture.ack_pipelined(&[0, 1, 2, 4]);
     assert_eq!(fixture.running(), [5, 6]);

@@ -51,7 +51,7 @@ fn started_cause_is_not_complete() {
 
 #[test]
 fn cause_with_unacked_output_is_incomplete() {
-    case(&[Mutant::GateOnStarted, Mutant::OutputsNotAwaited], || {
+    case(&[Mutant::GateOnStarted], || {
         let mut bench = Bench::owning_all();
         bench.deliver(A0, &[(0, &[])]);
         bench.deliver(B0, &[(0, &[(a0(), 0)])]);

@@ -148,17 +148,19 @@ impl World {
         Ok(())
     }
 
-    /// Rejects a send, and drops the later ones of its lane. Those of another partition may be in flight, and so are written.
+    /// Rejects a send, and drops the later ones of its lane. The first of another partition may be in flight, and so are written.
     fn reject(&mut self, index: usize) {
         let send = &mut self.member.sends[index];
         send.state = SendState::Rejected;
         let (lane, partition) = (send.sending.at.lane, send.partition());
         self.member.rejected_lanes.insert(lane);
+        let mut may_be_in_flight = true;
         let later = self.member.sends[index..].iter_mut();
         for later in
             later.filter(|its| its.sending.at.lane == lane && its.state == SendState::Queued)
         {
-            if later.partition() == partition || self.rng.chance(500) {
+            may_be_in_flight &= later.partition() == partition || self.rng.chance(700);
+            if later.partition() == partition || !may_be_in_flight {
                 later.state = SendState::Dropped;
                 self.coverage.hit(Event::OutputDropped);
             } else {

@@ -128,6 +128,10 @@ pub(super) fn acknowledge(world: &mut World, m: usize, index: usize) -> Check {
         assignment.complete(offset);
     }
     member.core.outputs_written([sending], now);
+    // The core keeps the records of an ended assignment until their lane's last response.
+    if member.current(at.slot, at.epoch).is_none() {
+        hold_back_lane(world, m, at.lane)?;
+    }
     execute_actions(world, m)
 }
 
@@ -157,11 +161,16 @@ pub(super) fn fail(world: &mut World, m: usize, index: usize) -> Check {
     }
     revoke_permit(member, &at);
     member.core.outputs_failed(sending, now);
-    while let Some(behind) = next_of_lane(&world.members[m], at.lane) {
+    hold_back_lane(world, m, at.lane)?;
+    execute_actions(world, m)
+}
+
+fn hold_back_lane(world: &mut World, m: usize, lane: keyway_core::LaneIndex) -> Check {
+    while let Some(behind) = next_of_lane(&world.members[m], lane) {
         let sending = remove_send(world, m, behind);
         hold_back(world, m, sending)?;
     }
-    execute_actions(world, m)
+    Ok(())
 }
 
 /// Withholds outputs, since an earlier record of their lane runs again.
