@@ -173,11 +173,12 @@ pub enum Outcome {
     /// The record is done, and this update is applied to the [`RiderState`](crate::RiderState) of its partition; see
     /// [`Outcome::done_with`].
     DoneWith(Update),
-    /// The record is done, and these outputs are sent. It is complete once the broker has acknowledged all of them. Its lane
-    /// waits until then, so that the outputs of a key have the order of its records. An empty list is [`Outcome::Done`].
+    /// The record is done, and these outputs are sent. It is complete once the broker has acknowledged all of them. In each
+    /// partition, the outputs of a key have the order of its records. An empty list is [`Outcome::Done`].
     ///
     /// While no broker responds, the outputs wait and the handler is not called again. If the broker rejects one
-    /// permanently, the attempt has failed, and the next attempt sends all of them again.
+    /// permanently, the attempt has failed, and the next attempt sends all of them again. Later records of the key may
+    /// have run meanwhile. They run again without using an attempt, and must return their outputs again.
     ///
     /// Returned for a whole batch ([`BatchOutcome::All`]), the outputs are sent once for *each* of its records.
     Send(Vec<Output>),
