@@ -138,15 +138,16 @@ fn held_back_record_uses_no_attempt() {
     fixture.arrive(&[(0, "warm")]);
     fixture.arrive(&[(1, "a"), (2, "a"), (3, "b")]);
     fixture.done(&[0]);
-    for _ in 0..2 {
-        assert_eq!(fixture.running(), [1, 2, 3]);
-        fixture.send(&[1, 2, 3], 100);
-        assert_eq!(fixture.offsets_being_sent(), [1, 2, 3], "together");
-        fixture.hold_back_outputs(2);
-        fixture.fail_outputs(1);
-        fixture.fail_outputs(3);
-        fixture.advance_clock(RETRY_DELAY);
-    }
+    fixture.send(&[1, 2, 3], 100);
+    assert_eq!(fixture.offsets_being_sent(), [1, 2, 3], "together");
+    fixture.hold_back_outputs(2);
+    fixture.fail_outputs(1);
+    fixture.fail_outputs(3);
+    fixture.advance_clock(RETRY_DELAY);
+    assert_eq!(fixture.running(), [1, 3], "a rewound lane starts slowly");
+    fixture.send(&[1, 3], 100);
+    fixture.fail_outputs(1);
+    fixture.fail_outputs(3);
     // Records 1 and 3 have used up their attempts. Record 2 never failed, and is still on its first attempt.
     assert_eq!(fixture.attempt(2), 1);
     assert_eq!(fixture.skipped, [(1, 2), (3, 2)]);

@@ -42,7 +42,8 @@ impl LaneCounts {
             }
             _ => {}
         }
-        if lane.in_flight > 0 && lane.in_flight_epoch != partition.epoch {
+        let has_stale_call = lane.in_flight > 0 && lane.in_flight_epoch != partition.epoch;
+        if has_stale_call || lane.pipeline.is_discarded() {
             self.stale[lane.slot.index()] += 1;
         }
     }

@@ -107,6 +107,9 @@ fn every_handler_keeps_its_outputs_in_order() {
 fn successors_of_a_rejection_rerun_without_failing() {
     for builder in every_handler() {
         let mut engine = acknowledged(builder);
+        // A worker gets long runs of a key once most calls have not waited for outputs.
+        engine.feed_all("t", 1, [("warm", "none"); 20]);
+        let before = engine.advance(SECOND).attempts().len();
         reject(&mut engine, "1");
         feed(&mut engine, "a", &["1", "none", "skip", "4"]);
         assert_eq!(engine.order_of("a"), [1, 2, 3, 4]);
@@ -116,12 +119,12 @@ fn successors_of_a_rejection_rerun_without_failing() {
 
         engine.refuse_outputs(false).advance(3 * SECOND);
         assert_eq!(output_values(&engine), ["first", "1", "4"]);
-        let attempts = engine.attempts().into_iter().skip(5);
+        let attempts = engine.attempts().into_iter().skip(before + 4);
         assert_eq!(
             Vec::from_iter(attempts.map(|attempt| (attempt.id.offset, attempt.number))),
             [(1, 2), (2, 1), (3, 1), (4, 1)]
         );
-        let outcomes = engine.outcomes().into_iter().skip(1);
+        let outcomes = engine.outcomes().into_iter().skip(before);
         let outcomes = Vec::from_iter(outcomes.map(|(id, outcome)| (id.offset, outcome)));
         assert!(
             matches!(

@@ -100,7 +100,12 @@ impl<P> Pipeline<P> {
     /// Returns the lowest offset, unless the records belong to an assignment that has ended.
     pub(crate) fn first(&self) -> Option<Offset> {
         let first = self.offsets.front().copied();
-        first.filter(|_| self.flow != Flow::Discarded)
+        first.filter(|_| !self.is_discarded())
+    }
+
+    #[inline]
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.flow == Flow::Discarded
     }
 
     #[inline]
@@ -195,7 +200,7 @@ impl<P> Pipeline<P> {
         &mut self,
         is_wanted: impl Fn(&Stage<P>) -> bool,
     ) -> Option<(TaskRef, Stage<P>)> {
-        if !self.has_stored() || self.flow == Flow::Discarded {
+        if !self.has_stored() || self.is_discarded() {
             return None;
         }
         let (_, stage) = self.stored.as_ref()?.front()?.as_ref()?;
