@@ -5,10 +5,11 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::support::{
-    COMMIT_BACKOFF, COMMIT_INTERVAL, Fixture, RETRY_DELAY, at, map, pinned, pool,
+    COMMIT_BACKOFF, COMMIT_INTERVAL, Fixture, RETRY_DELAY, at, batches, map, pinned, pool,
 };
 use keyway_core::{
-    CommitAnswer, CommitReason, Config, Exhausted, PartitionSlot, RetryPolicy, Verdict,
+    BatchConfig, CommitAnswer, CommitReason, Config, Exhausted, PartitionSlot, RetryPolicy, Shape,
+    Verdict,
 };
 use keyway_offsets::{Limits, ThresholdRatio};
 
@@ -61,6 +62,39 @@ fn staged_record_does_not_block_its_lane() {
         );
         assert!(fixture.core.is_clean(SLOT));
     }
+}
+
+/// Record 1 has outputs for a rejecting topic, and record 2 is in the same batch.
+#[test]
+fn accepted_outputs_are_staged_in_order_without_a_call() {
+    let batch = BatchConfig {
+        same_lane: true,
+        ..BatchConfig::default()
+    };
+    let mut fixture = fixture(batches(Shape::Pool { concurrency: 1 }, batch));
+    fixture.arrive(&[(1, "a"), (2, "a")]);
+    let bytes = 100;
+    fixture.report(0, &[1, 2], false, |payload| match payload {
+        1 => Verdict::Outputs {
+            payload,
+            update: None,
+            bytes,
+        },
+        _ => Verdict::Staged {
+            payload,
+            update: None,
+            bytes,
+        },
+    });
+    assert_eq!(fixture.core.status().staged, 0);
+    fixture.hold_back_outputs(2);
+    let waiting = fixture.outputs_in_flight.remove(&(0, 1)).expect("a send");
+    fixture.with(|core, now| core.outputs_accepted(waiting, now));
+    assert_eq!(fixture.running(), [2]);
+    fixture.stage(&[2], bytes);
+    fixture.advance_clock(COMMIT_INTERVAL);
+    assert_eq!(fixture.offsets_in_transaction(), [1, 2]);
+    assert_eq!(fixture.core.counters().sends_failed, 0);
 }
 
 // The simulator checks the same behaviour with the mutant `AbortIsStored`.

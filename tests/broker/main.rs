@@ -100,6 +100,7 @@ mod tenants;
 mod testcontainers_example;
 mod tls;
 mod topics;
+mod transaction_rejections;
 // check: consumer-protocol
 // check: overlap
 mod transactional_ids;

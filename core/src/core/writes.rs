@@ -25,6 +25,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         let at = sending.at;
         if self.is_transactional() {
             sending.held_back = self.must_rerun(&at, Ending::Success { has_outputs: true });
+            // Later successes of the same batch must not be staged before this record.
+            self.lanes.get_mut(at.lane).mark_failed(at.offset);
             return self.await_outputs(sending);
         }
         self.apply_success(sending, now);
@@ -85,6 +87,17 @@ impl<P, G: Gate<P>> Core<P, G> {
         for route in responses.routes {
             self.dispatch_and_plan_commit(route, now);
         }
+    }
+
+    /// Event: with transactions, the topics of these outputs accept messages again. The record is staged without another call.
+    pub fn outputs_accepted(&mut self, sending: Sending<P>, now: Timestamp) {
+        let at = sending.at;
+        if self.write_handler().end_send(&at, sending.bytes)
+            && !self.drop_if_discarded(&at, false, now)
+        {
+            self.apply_success(sending, now);
+        }
+        self.after_write(&at, now);
     }
 
     /// Event: outputs of this record could not be sent. That counts as a failed attempt.

@@ -116,6 +116,8 @@ impl<C: Cluster> Member<C> {
             self.cx.shared.notify_cancelled();
         }
         self.release_early_records(now);
+        self.writes
+            .release_checked_outputs(&mut self.core, &self.cx, now);
         self.execute_actions(now);
         self.poll_causal(now);
         self.send_standalone_outputs();

@@ -6,12 +6,11 @@
 //!   application and would loop forever, so the engine stops before sending it, unless the route allows it. A chain of
 //!   topics that one group consumes is fine as long as it has no cycle.
 //! - **Rejecting topics.** One rejected message aborts the whole transaction. So further outputs to that topic are
-//!   rejected here, and one is let through after each backoff to probe whether the topic has recovered.
+//!   not staged. They wait for a check of the topic, since only the broker's current response may fail an attempt.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use super::{Output, PackedOutputs};
 use crate::api::errors::stop::StopReason;
@@ -22,27 +21,24 @@ use crate::kafka::{ClientError, NotWritten};
 /// Maximum number of cached topics. Beyond it the cache is cleared and rebuilt.
 const MAX_CACHED_TOPICS: usize = 1_000;
 
-/// Backoff after a topic's first rejection. It is short because a missing topic may be about to be created.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
-
-/// Maximum backoff, reached by doubling: each probe costs a transaction, and a missing ACL needs an operator.
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
-
 /// Detects output loops, and tracks the topics that reject outputs.
 #[derive(Debug, Default)]
 pub(crate) struct OutputTopics {
     loops: Option<LoopDetector>,
-    rejecting: RwLock<HashMap<String, TopicBackoff>>,
+    /// The topics that have rejected a message in a transaction, each with its latest error.
+    rejecting: RwLock<HashMap<String, ClientError>>,
     /// False while `rejecting` is empty, so that the lock can be skipped.
     any_rejecting: AtomicBool,
+    checks: Mutex<Checks>,
 }
 
-/// The backoff state of a topic that has rejected an output in a transaction.
-#[derive(Clone, Debug)]
-struct TopicBackoff {
-    error: ClientError,
-    until: Instant,
-    wait: Duration,
+/// The checks of rejecting topics, numbered from 1.
+#[derive(Debug, Default)]
+struct Checks {
+    /// The topics of the next check.
+    requested: BTreeSet<String>,
+    last_begun: u64,
+    last_finished: u64,
 }
 
 /// Finds cycles in the graph of source topics and output topics.
@@ -125,15 +121,7 @@ impl OutputTopics {
         if rejecting.len() >= MAX_CACHED_TOPICS {
             rejecting.clear();
         }
-        let wait = rejecting
-            .get(topic)
-            .map_or(INITIAL_BACKOFF, |before| (before.wait * 2).min(MAX_BACKOFF));
-        let backoff = TopicBackoff {
-            error: error.clone(),
-            until: Instant::now() + wait,
-            wait,
-        };
-        rejecting.insert(topic.to_owned(), backoff);
+        rejecting.insert(topic.to_owned(), error.clone());
         // Release: a thread that reads true also sees the topic.
         self.any_rejecting.store(true, Ordering::Release);
     }
@@ -166,7 +154,7 @@ impl OutputTopics {
                 .contains_key(topic)
     }
 
-    /// Returns the cached error if one of these outputs goes to a topic in backoff; `None` if all may be sent.
+    /// Returns the cached error if one of these outputs goes to a rejecting topic; `None` if all may be sent.
     pub(crate) fn cached_rejection(&self, outputs: &PackedOutputs) -> Option<NotWritten> {
         if !self.any_rejects() {
             return None;
@@ -176,10 +164,39 @@ impl OutputTopics {
             .read()
             .unwrap_or_else(PoisonError::into_inner);
         outputs.topics().find_map(|topic| {
-            let backoff = rejecting.get(topic)?;
-            (Instant::now() < backoff.until)
-                .then(|| NotWritten::message_error(backoff.error.clone(), topic))
+            let error = rejecting.get(topic)?;
+            Some(NotWritten::message_error(error.clone(), topic))
         })
+    }
+
+    /// Requests a check of the rejecting topics of these outputs, and returns its number.
+    pub(crate) fn request_check(&self, outputs: &PackedOutputs) -> u64 {
+        let rejecting = outputs.topics().filter(|topic| self.is_rejecting(topic));
+        let mut checks = self.checks();
+        checks.requested.extend(rejecting.map(str::to_owned));
+        checks.last_begun + 1
+    }
+
+    /// Runs the next check. `query` gets the requested topics, and marks each as rejecting or accepting.
+    pub(crate) fn check(&self, query: impl FnOnce(BTreeSet<String>)) {
+        let topics = {
+            let mut checks = self.checks();
+            checks.last_begun += 1;
+            std::mem::take(&mut checks.requested)
+        };
+        if !topics.is_empty() {
+            query(topics);
+        }
+        self.checks().last_finished += 1;
+    }
+
+    /// Returns true once the check with this number has finished.
+    pub(crate) fn is_checked(&self, number: u64) -> bool {
+        self.checks().last_finished >= number
+    }
+
+    fn checks(&self) -> MutexGuard<'_, Checks> {
+        self.checks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -347,8 +364,25 @@ mod tests {
         );
     }
 
+    /// A query that was sent before the outputs existed may miss the topic's creation.
     #[test]
-    fn rejecting_topic_backs_off_alone() {
+    fn running_check_serves_no_later_request() {
+        let output_topics = OutputTopics::default();
+        output_topics.mark_rejecting("a", &ClientError::missing_topic("a"));
+        let outputs = PackedOutputs::new(&outputs_to(&["b", "a"]));
+        let (first, mut second) = (output_topics.request_check(&outputs), 0);
+        output_topics.check(|topics| {
+            assert_eq!(Vec::from_iter(topics), ["a"]);
+            assert!(!output_topics.is_checked(first));
+            second = output_topics.request_check(&outputs);
+        });
+        assert!(output_topics.is_checked(first) && !output_topics.is_checked(second));
+        output_topics.check(drop);
+        assert!(output_topics.is_checked(second));
+    }
+
+    #[test]
+    fn rejection_is_cached_by_topic() {
         let output_topics = OutputTopics::default();
         assert!(
             output_topics

@@ -12,6 +12,7 @@ mod ordered_stream;
 mod output_errors;
 mod outputs;
 mod standalone;
+mod unchecked;
 
 use std::sync::Arc;
 
@@ -23,6 +24,7 @@ use self::dead_letters::DeadLetterErrors;
 use self::metadata_loss::MetadataLoss;
 use self::ordered_stream::OrderedStream;
 use self::output_errors::OutputErrors;
+use self::unchecked::UncheckedOutputs;
 use super::context::Context;
 use super::gate::EngineCore;
 use crate::api::dead_letters::Origin;
@@ -53,6 +55,7 @@ pub(crate) struct Writes {
     commit_waiters: Vec<CommitWaiter>,
     /// Takes the place of the producer, if the application reads an ordered stream.
     stream: Option<OrderedStream>,
+    unchecked: UncheckedOutputs,
     output_errors: OutputErrors,
     dead_letter_errors: DeadLetterErrors,
     metadata_loss: MetadataLoss,
@@ -76,6 +79,7 @@ impl Writes {
             commit_hooks: CommitHooks::new(settings.hooks.commit_outputs.clone()),
             commit_waiters: Vec::new(),
             stream: OrderedStream::of(settings, stream_acks),
+            unchecked: UncheckedOutputs::default(),
             output_errors: OutputErrors::default(),
             dead_letter_errors: DeadLetterErrors::default(),
             metadata_loss: MetadataLoss::new(settings),

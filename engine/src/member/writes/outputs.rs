@@ -6,7 +6,7 @@ use super::Writes;
 use crate::api::record::Message;
 use crate::cluster::causal_header::Stamp;
 use crate::cluster::jobs::writes::{HELD_BACK, Job, Unsent};
-use crate::cluster::notify::{fail_attempt, send_error_text};
+use crate::cluster::notify::fail_attempt;
 use crate::kafka::NotWritten;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
@@ -37,7 +37,8 @@ impl Writes {
             return None;
         }
         if cx.shared.stages_outputs() {
-            self.reject_outputs(core, cx, sending, now);
+            // All other outputs are staged, and never get here.
+            self.unchecked.push(cx, sending);
             return None;
         }
         Some(sending)
@@ -46,29 +47,6 @@ impl Writes {
     /// Queues a record's outputs for the next [`Writes::flush`].
     pub(crate) fn queue_outputs(&mut self, sending: Sending<Message>, stamp: Stamp) {
         self.batch.push(Job::outputs(sending, stamp));
-    }
-
-    /// In transactional mode, fails the attempt of a record whose output topic is known to reject messages. All other outputs
-    /// are sent in transactions and never get here.
-    fn reject_outputs(
-        &mut self,
-        core: &mut EngineCore,
-        cx: &Context,
-        sending: Sending<Message>,
-        now: Timestamp,
-    ) {
-        let outputs = sending.payload.take_outputs();
-        let Some(failure) = cx.shared.output_topics().cached_rejection(&outputs) else {
-            // The topic accepts outputs again, so rerun the handler to produce them.
-            return core.outputs_not_sent(sending, now);
-        };
-        let sending = fail_attempt(
-            sending,
-            &send_error_text(&failure),
-            &cx.shared,
-            cx.observer(),
-        );
-        self.on_write_failed(core, cx, Unsent::Outputs(sending), failure, now);
     }
 
     pub(super) fn on_write_failed(

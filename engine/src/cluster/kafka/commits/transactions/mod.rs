@@ -16,6 +16,7 @@
 //! - `staged`: the outputs and dead letters; `produce`: sending them to the broker
 //! - `overlap`: offsets that don't wait for the messages' reports
 //! - `rejected_offsets`: which partition a rejection is about, and how much metadata the broker accepts
+//! - `rejecting_topics`: whether an output topic is still missing or unauthorized
 //! - `speed`: transactions that take too long
 
 mod attempt;
@@ -24,6 +25,7 @@ mod in_doubt;
 mod overlap;
 mod produce;
 mod rejected_offsets;
+mod rejecting_topics;
 mod runs;
 mod speed;
 mod staged;
@@ -58,8 +60,8 @@ use crate::kafka::{ClientError, CommitOffset, GroupClient, OutputEnds, StepError
 /// The interval between two checks for the outcome of a transaction.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often an idle producer is polled, since it may need a new token.
-const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often rejecting topics are checked, and an idle producer is polled, since it may need a new token.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The min interval between two warnings about failing transactions.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
@@ -132,18 +134,21 @@ impl Transactor {
         // A transaction left open by a previous run hides its partitions' committed offsets and every record after its
         // outputs. Waiting for the first job would mean waiting for that transaction to time out.
         let mut needs_init = self.is_stable;
+        let mut next_check = Instant::now() + CHECK_INTERVAL;
         loop {
             if needs_init {
                 // Only transient errors are retried here; the first transaction reports a permanent error.
                 let is_transient = |failed: StepError| failed.error.is_transient();
                 needs_init = self.ensure_initialized().is_err_and(is_transient);
             }
-            let job = match jobs.recv_timeout(IDLE_POLL_INTERVAL) {
+            if Instant::now() >= next_check {
+                self.producers.poll(Duration::ZERO);
+                self.check_rejecting_topics();
+                next_check = Instant::now() + CHECK_INTERVAL;
+            }
+            let job = match jobs.recv_deadline(next_check) {
                 Ok(job) => job,
-                Err(RecvTimeoutError::Timeout) => {
-                    self.producers.poll(Duration::ZERO);
-                    continue;
-                }
+                Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => break,
             };
             needs_init = false;
