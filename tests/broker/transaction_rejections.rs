@@ -1,12 +1,12 @@
 //! Transactions beside a topic that is missing, or lacks an ACL.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use keyway::__private::{Rights, topic_rights};
 use keyway::group::{Group, OpenTransactions};
-use keyway::{Builder, DeadLetters, Exhausted, Output, Record, Retry};
+use keyway::{Builder, DeadLetters, Exhausted, NotReady, Output, Record, Retry};
 use keyway_tests::cluster::{Cluster, READER, Resource};
 use keyway_tests::wait;
 
@@ -93,4 +93,57 @@ fn granted_topic_rejects_nothing() {
     pipeline.cluster.create_topic(&closed, 1, &[]);
     grant_write(&pipeline.out);
     assert_rejections_end_with_their_cause(&pipeline, builder, &closed, || grant_write(&closed));
+}
+
+/// The coordinator rejects all offsets of a transaction for one topic without the Read ACL.
+// check: overlap
+#[test]
+fn unreadable_topic_stops_no_other() {
+    let (pipeline, builder) = protected();
+    let cluster = pipeline.cluster;
+    let other = cluster.unique("other");
+    cluster.create_topic(&other, 1, &[]);
+    cluster.grant(Resource::Topic(&other));
+    // Write implies Describe, so the topic stays assigned without Read.
+    grant_write(&other);
+    grant_write(&pipeline.out);
+    cluster.produce(&other, [(Some(0), Some("other"), "100")]);
+
+    let is_revoked = Arc::new(AtomicBool::new(false));
+    let (may_return, gated, out) = (Arc::clone(&is_revoked), other.clone(), pipeline.out.clone());
+    let handler = move |record: &Record| {
+        wait::until("the revoked ACL", STEP_TIMEOUT, || {
+            (record.topic() != gated || may_return.load(Ordering::Relaxed)).then_some(())
+        });
+        Output::copy_of(record, out.as_str())
+    };
+    let engine = start(builder.topics([other.as_str()]).handler(handler));
+    wait::until("a call for the other topic", STEP_TIMEOUT, || {
+        (engine.status().running == 1).then_some(())
+    });
+    cluster.revoke(Resource::Topic(&other));
+    until_rights(&other, |rights| rights.read == Some(false));
+    is_revoked.store(true, Ordering::Relaxed);
+    let until_named = || {
+        let names_it = |why: &NotReady| {
+            matches!(why, NotReady::CommitDenied { partitions }
+                if partitions.iter().all(|partition| *partition.topic == *other))
+        };
+        wait::until("the unreadable topic's name", STEP_TIMEOUT, || {
+            let health = engine.health();
+            health.not_ready.iter().any(names_it).then_some(())
+        });
+    };
+    until_named();
+    for records in 1..=5 {
+        pipeline.produce_range(1, records - 1..records);
+        until_complete(&engine, records as u64);
+    }
+    until_named();
+    assert_each_once(&pipeline.outputs(), 5);
+
+    cluster.grant(Resource::Topic(&other));
+    until_complete(&engine, 6);
+    drain_and_wait(&engine);
+    assert_each_once(&pipeline.outputs(), 6);
 }

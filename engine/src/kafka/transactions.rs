@@ -19,7 +19,7 @@ use crossbeam_channel::RecvTimeoutError;
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 use super::admin::AdminClient;
-use super::errors::{ClientError, CommitCode, ErrorCode};
+use super::errors::{ClientError, CommitCode, DeniedWhat, ErrorCode};
 use super::group::{CommitOffset, GroupClient, NotSent, joined, list_with};
 use super::native::{Failure, GroupMetadata, NativeProducer, StepFailure};
 use super::producer::{DeliveryReport, Producer};
@@ -107,6 +107,11 @@ impl StepError {
     /// Returns true if the coordinator does not know one of the topics. It does not say which.
     pub(crate) fn is_missing_topic(&self) -> bool {
         self.error.code().is_some_and(ErrorCode::is_missing_topic)
+    }
+
+    /// Returns true if one of the topics is missing or unauthorized.
+    pub(crate) fn is_topic_error(&self) -> bool {
+        self.is_missing_topic() || matches!(self.error.denied_what(), Some(DeniedWhat::Topic(_)))
     }
 }
 

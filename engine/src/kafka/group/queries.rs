@@ -9,7 +9,7 @@ use crate::kafka::errors::{ClientError, DeniedWhat};
 use crate::kafka::native::{
     CROSS_CHECK_INTERVAL, Element, Failure, NativeTopic, OffsetSpec, PartitionList,
 };
-use crate::kafka::{TopicId, TopicIdentity, TopicPartition};
+use crate::kafka::{Rights, TopicId, TopicIdentity, TopicPartition};
 
 /// The offset that a group has committed for a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -294,6 +294,24 @@ impl GroupClient {
             return Ok(BTreeMap::new());
         }
         Ok(self.topic_ids_and_counts(topics, timeout)?.1)
+    }
+
+    /// Returns this client's authorized operations on each of these distinct topics; `None` for one that the broker can't
+    /// describe.
+    ///
+    /// # Errors
+    /// When no broker responds in time.
+    pub(crate) fn rights_of_topics(
+        &self,
+        topics: &[&str],
+        timeout: Duration,
+    ) -> Result<Vec<(String, Option<Rights>)>, ClientError> {
+        let (client, _call) = self.enter()?;
+        let described = client.rights_of_topics(topics, timeout);
+        let described = described.map_err(ClientError::of)?.into_iter();
+        Ok(described
+            .map(|(name, rights)| (name, rights.ok()))
+            .collect())
     }
 
     /// Lets the broker create a missing topic, if this client has `allow.auto.create.topics`.

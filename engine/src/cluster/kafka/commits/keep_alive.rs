@@ -31,7 +31,7 @@ impl Resend {
         }
     }
 
-    fn fail(&mut self, error: &ClientError, owned: &OwnedPartitions) {
+    pub(super) fn fail(&mut self, error: &ClientError, owned: &OwnedPartitions) {
         let (slot, epoch) = self.assignment;
         owned.record_commit_error(slot, epoch, Some(error.clone()));
         if !error.is_transient() {

@@ -66,6 +66,8 @@ impl Rights {
     }
 }
 
+type TopicRights = Result<Rights, Failure>;
+
 impl Client {
     /// Returns this client's authorized operations on a topic, or `None` if the topic does not exist.
     pub(crate) fn topic_rights(
@@ -73,25 +75,34 @@ impl Client {
         topic: &str,
         timeout: Duration,
     ) -> Result<Option<Rights>, Failure> {
+        match self.rights_of_topics(&[topic], timeout)?.pop() {
+            Some((_, Err(failure))) if failure.code == NO_TOPIC => Ok(None),
+            described => described.map(|(_, rights)| rights).transpose(),
+        }
+    }
+
+    /// Returns this client's authorized operations on each of these distinct topics.
+    pub(crate) fn rights_of_topics(
+        &self,
+        topics: &[&str],
+        timeout: Duration,
+    ) -> Result<Vec<(String, TopicRights)>, Failure> {
         let queue = Queue::new(self);
-        let mut rights = None;
+        let mut rights = Vec::new();
         // SAFETY: a live client and its queue; a description is read while it lives.
         unsafe {
-            let read = |_, topic| rights = Some(Rights::of_topic(topic));
+            let read = |name, topic| rights.push((name, Rights::of_topic(topic)));
             describe_topics(
                 self.handle(),
                 &self.any_broker,
                 &queue,
-                &[topic],
+                topics,
                 true,
                 timeout,
                 read,
             )?;
         }
-        match rights {
-            Some(Err(failure)) if failure.code == NO_TOPIC => Ok(None),
-            rights => rights.transpose(),
-        }
+        Ok(rights)
     }
 
     /// Returns a topic's configs by name; none if the broker does not show them to this client.

@@ -16,11 +16,13 @@
 //! - `staged`: the outputs and dead letters; `produce`: sending them to the broker
 //! - `overlap`: offsets that don't wait for the messages' reports
 //! - `rejected_offsets`: which partition a rejection is about, and how much metadata the broker accepts
+//! - `denied_topics`: input topics whose partitions are left out
 //! - `rejecting_topics`: whether an output topic is still missing or unauthorized
 //! - `speed`: transactions that take too long
 
 mod attempt;
 mod batches;
+mod denied_topics;
 mod in_doubt;
 mod overlap;
 mod produce;
@@ -31,7 +33,6 @@ mod speed;
 mod staged;
 mod steps;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,6 +43,7 @@ use keyway_core::{
 
 use self::attempt::TransactionPartition;
 use self::batches::Batches;
+use self::denied_topics::DeniedTopics;
 use self::overlap::Overlap;
 use self::staged::StagedWrites;
 use super::{CommitWork, ReadBack, classify};
@@ -51,7 +53,9 @@ use crate::base::metrics;
 use crate::base::replies::Replies;
 use crate::base::runbook;
 use crate::cluster::commit_builder::CommitBuilder;
-use crate::cluster::jobs::commits::{KeepAliveJob, RejectedRecord, Transacted, TransactionJob};
+use crate::cluster::jobs::commits::{
+    KeepAliveJob, RejectedRecord, Resend, Transacted, TransactionJob,
+};
 use crate::cluster::kafka::writer::{FailingTopics, Producers};
 use crate::cluster::metadata::encoder::EncodedMetadata;
 use crate::cluster::owned::AssignmentId;
@@ -60,7 +64,7 @@ use crate::kafka::{ClientError, CommitOffset, GroupClient, OutputEnds, StepError
 /// The interval between two checks for the outcome of a transaction.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often rejecting topics are checked, and an idle producer is polled, since it may need a new token.
+/// How often denied and rejecting topics are checked, and an idle producer is polled, since it may need a new token.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The min interval between two warnings about failing transactions.
@@ -111,8 +115,7 @@ pub(crate) struct TransactorState {
     last_sequence: u64,
     /// Topics that reject messages.
     failing_topics: FailingTopics,
-    /// Topics unknown to the group coordinator. Their offsets are omitted until the topics exist.
-    unknown_topics: HashSet<Arc<str>>,
+    denied_topics: DeniedTopics,
     batches: Batches,
     /// The end offsets of the current transaction's outputs.
     ends: OutputEnds,
@@ -183,8 +186,8 @@ impl Transactor {
             job.stamp,
             job.keeps_staging_order,
         );
-        self.recheck_unknown_topics(&names);
-        let mut results = self.results_without_commit(&plan, &names, &encoded);
+        let mut results =
+            self.results_without_commit(&plan, &names, &encoded, job.keeps_staging_order);
         let parts: Vec<TransactionPartition<'_>> = (0..encoded.len())
             .filter(|index| results[*index] == CommitAnswer::Repeat)
             .map(|index| TransactionPartition {
@@ -259,25 +262,30 @@ impl Transactor {
         self.read_back.verify(&self.group, stored);
     }
 
-    /// Returns the results for partitions that need no commit, or whose topic the coordinator does not know. The others
-    /// get `Repeat`.
+    /// Returns the results for partitions that need no commit, or whose topic is denied. The others get `Repeat`.
     fn results_without_commit(
-        &self,
+        &mut self,
         plan: &CommitPlan,
         names: &[TopicPartition],
         encoded: &[EncodedMetadata],
+        are_dependent: bool,
     ) -> Vec<CommitAnswer> {
-        let parts = plan.partitions.iter().zip(names).zip(encoded);
-        let results = parts.map(|((part, name), encoded)| {
+        let (denied, topics) = (
+            &mut self.state.denied_topics,
+            names.iter().map(|name| &name.topic),
+        );
+        denied.recheck(topics.clone(), &self.group, self.timeout);
+        let errors = denied.errors_of(topics, are_dependent);
+        let parts = plan.partitions.iter().zip(errors).zip(encoded);
+        let results = parts.map(|((part, error), encoded)| {
             if encoded.is_unchanged {
                 return CommitAnswer::Unchanged;
             }
-            if !self.state.unknown_topics.contains(&name.topic) {
+            if error.is_none() {
                 return CommitAnswer::Repeat;
             }
-            let error = ClientError::missing_topic(&name.topic);
             let owned = &self.commit_builder.owned;
-            owned.record_commit_error(part.slot, part.epoch, Some(error));
+            owned.record_commit_error(part.slot, part.epoch, error.cloned());
             CommitAnswer::Denied
         });
         results.collect()
@@ -287,6 +295,10 @@ impl Transactor {
     /// offsets.
     fn keep_alive(&mut self, job: &mut KeepAliveJob) {
         let mut parts = job.confirmed(&self.group, &self.commit_builder.owned, self.timeout);
+        let topics = parts.iter().map(|part| &part.name.topic);
+        let denied = &mut self.state.denied_topics;
+        denied.recheck(topics, &self.group, self.timeout);
+        self.remove_denied(&mut parts);
         if parts.is_empty() {
             return;
         }
@@ -299,6 +311,15 @@ impl Transactor {
             }
             Err(error) => {
                 tracing::debug!(%error, "a keep-alive transaction failed");
+                if error.is_topic_error() {
+                    let topics = parts.iter().map(|part| &part.name.topic);
+                    let denied = &mut self.state.denied_topics;
+                    denied.check(topics, &self.group, self.timeout);
+                    if self.remove_denied(&mut parts) {
+                        // The others are retried without it.
+                        return;
+                    }
+                }
                 for (slot, epoch) in assignments {
                     let error = Some(error.error.clone());
                     self.commit_builder
@@ -309,6 +330,18 @@ impl Transactor {
             }
         };
         parts.iter_mut().for_each(|part| part.result = result);
+    }
+
+    /// Fails and removes the partitions of denied topics. Returns true if there were any.
+    fn remove_denied(&self, parts: &mut Vec<&mut Resend>) -> bool {
+        let before = parts.len();
+        parts.retain_mut(|part| {
+            let error = self.state.denied_topics.error_of(&part.name.topic);
+            error
+                .inspect(|error| part.fail(error, &self.commit_builder.owned))
+                .is_none()
+        });
+        parts.len() < before
     }
 
     fn commit_offsets_alone(

@@ -1,13 +1,11 @@
 //! Rejected transactional offsets. The coordinator returns one error for all partitions of a transaction.
 
-use std::sync::Arc;
-
 use keyway_core::{CommitAnswer, CommitPlan};
 
 use super::Transactor;
 use super::attempt::{TransactionOutcome, TransactionPartition};
 use crate::base::runbook;
-use crate::kafka::{CommitCode, CommitOffset, StepError, TopicPartition};
+use crate::kafka::{CommitCode, CommitOffset, StepError};
 
 /// The binary search for the max accepted metadata length stops once the interval is below length / `PROBE_PRECISION`.
 const PROBE_PRECISION: usize = 32;
@@ -25,8 +23,8 @@ impl Transactor {
             self.probe_request_size(plan, parts);
             return TransactionOutcome::Aborted(vec![CommitAnswer::Repeat; parts.len()]);
         }
-        if error.is_missing_topic() {
-            return TransactionOutcome::Aborted(self.classify_missing_topic(parts));
+        if error.is_topic_error() {
+            return TransactionOutcome::Aborted(self.classify_topic_error(error, parts));
         }
         // The coordinator does not say which partition's metadata is too long, but the longest metadata certainly is.
         let longest_metadata_index =
@@ -43,22 +41,26 @@ impl Transactor {
         }
     }
 
-    fn classify_missing_topic(&mut self, parts: &[TransactionPartition<'_>]) -> Vec<CommitAnswer> {
-        for part in parts {
-            let topic = Arc::clone(&part.offset.tp.topic);
-            self.state.unknown_topics.insert(topic);
+    /// Finds the missing or unreadable topics. The partitions of the others are retried without them.
+    fn classify_topic_error(
+        &mut self,
+        error: &StepError,
+        parts: &[TransactionPartition<'_>],
+    ) -> Vec<CommitAnswer> {
+        let topics = parts.iter().map(|part| &part.offset.tp.topic);
+        let denied = &mut self.state.denied_topics;
+        denied.check(topics.clone(), &self.group, self.timeout);
+        let errors = denied.errors_of(topics, false);
+        match errors.iter().flatten().next() {
+            Some(named) => self.state.failure = Some((*named).clone()),
+            // The coordinator may learn of a new topic late.
+            None if error.is_missing_topic() => {}
+            // Some brokers don't report a client's ACLs.
+            None => return vec![CommitAnswer::Denied; parts.len()],
         }
-        let names: Vec<_> = parts.iter().map(|part| part.offset.tp.clone()).collect();
-        self.recheck_unknown_topics(&names);
-        let unknown = &self.state.unknown_topics;
-        let results = parts.iter().map(|part| {
-            if unknown.contains(&part.offset.tp.topic) {
-                CommitAnswer::Denied
-            } else {
-                CommitAnswer::Repeat
-            }
-        });
-        results.collect()
+        let result =
+            |error: Option<_>| error.map_or(CommitAnswer::Repeat, |_| CommitAnswer::Denied);
+        errors.into_iter().map(result).collect()
     }
 
     /// Probes for the max metadata length that the broker accepts; `None` if another error prevents that, or if the
@@ -141,20 +143,5 @@ impl Transactor {
         self.begin_with_offsets(&assignments, offsets)?;
         self.abort();
         Ok(())
-    }
-
-    /// Rechecks the topics unknown to the coordinator, and forgets those that now exist.
-    pub(super) fn recheck_unknown_topics(&mut self, names: &[TopicPartition]) {
-        let unknown = &mut self.state.unknown_topics;
-        if !names.iter().any(|name| unknown.contains(&name.topic)) {
-            return;
-        }
-        let topics = Vec::from_iter(unknown.iter().cloned());
-        match self.group.partition_counts(&topics, self.timeout) {
-            Ok(existing) => unknown.retain(|topic| !existing.contains_key(&**topic)),
-            // Assume that the topics exist. If they don't, the coordinator rejects their offsets in the next
-            // transaction.
-            Err(_) => unknown.clear(),
-        }
     }
 }
