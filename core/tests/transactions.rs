@@ -310,6 +310,36 @@ fn filling_buffers_commit_early() {
     assert_eq!(fixture.offsets_in_transaction(), [1, 2]);
 }
 
+/// The commits of slot 0 are denied, and those of slot 1 are not.
+#[test]
+fn denied_partition_leaves_capacity_for_others() {
+    for (bytes, is_suspended) in [(200, false), (400, true)] {
+        let mut config = transactional(pool(1));
+        config.buffers.output_bytes = 400;
+        let mut fixture = Fixture::with_partitions(config, 2);
+        fixture.arrive(&[(0, "a")]);
+        fixture.stage(&[0], bytes);
+        fixture.respond(CommitAnswer::Denied);
+        if !is_suspended {
+            assert_eq!(fixture.core.status().staged, 1);
+            continue;
+        }
+        fixture.hold_back_outputs(0);
+        fixture.arrive(&[(1, "b")]);
+        fixture.arrive_at(1, &[(0, "c")]);
+        assert_eq!(Vec::from_iter(fixture.at_workers.keys()), [&(1, 0)]);
+        fixture.report(1, &[0], false, |_| Verdict::Done);
+        fixture.advance_clock(COMMIT_INTERVAL);
+        fixture.respond_each(|slot| [CommitAnswer::Denied, CommitAnswer::Stored][slot as usize]);
+        assert!(fixture.at_workers.is_empty());
+        assert_eq!(fixture.core.counters().completed, 1);
+
+        fixture.advance_clock(COMMIT_INTERVAL);
+        fixture.respond(CommitAnswer::Stored);
+        assert_eq!(fixture.running(), [0]);
+    }
+}
+
 #[test]
 fn lost_partition_drops_staged_records() {
     let mut fixture = fixture(pool(4));

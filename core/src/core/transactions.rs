@@ -10,6 +10,7 @@ use crate::base::{
     Carried, CommitAnswer, DeadLetter, Gate, Mutant, PartitionAnswer, PartitionSlot, Sending,
     Speed, Staged, TaskRef, Timestamp, TransactionEnd, Verdict, mutated,
 };
+use crate::state::partition::Phase;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns true if outputs and offsets are committed together.
@@ -119,6 +120,33 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.staging.record_stored(self.buffer_config.output_bytes);
         }
         self.commit_finished(finished, now);
+        self.suspend_denied(now);
+    }
+
+    /// Partitions whose commits are denied keep their staged outputs, and would leave no capacity for the others. So once they
+    /// have half of it, those records are rolled back, and wait for a commit. A consistent cut can't go on without them anyway.
+    fn suspend_denied(&mut self, now: Timestamp) {
+        let assigned = PartitionSlot::range(self.partitions.len()).zip(&self.partitions);
+        let assigned = assigned.filter(|(_, partition)| partition.phase == Phase::Assigned);
+        let (denied, others): (Vec<_>, Vec<_>) =
+            assigned.partition(|(_, partition)| partition.committed.is_denied());
+        let staged = denied.iter().flat_map(|(_, it)| it.staged_records.iter());
+        let bytes: usize = staged.map(|staged| staged.bytes as usize).sum();
+        if bytes <= self.buffer_config.output_bytes / 2
+            || others.is_empty()
+            || self.gate.keeps_cut()
+        {
+            return;
+        }
+        for slot in Vec::from_iter(denied.into_iter().map(|(slot, _)| slot)) {
+            let partition = &mut self.partitions[slot.index()];
+            partition.committed.suspend();
+            let back = partition
+                .staged_records
+                .take_where(|staged| staged.bytes > 0);
+            self.lane_queue().remove_partition(slot);
+            self.roll_back(slot, back, now);
+        }
     }
 
     fn finish_staged(

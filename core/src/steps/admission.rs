@@ -88,7 +88,7 @@ pub(crate) fn blocker<P>(
         }
     }
     let limits = turn?;
-    if (partition.paused_by_user && !mutated(Mutant::PauseIgnored)) || partition.ledger.is_opening {
+    if (partition.paused_by_user && !mutated(Mutant::PauseIgnored)) || partition.awaits_commit() {
         return Some(Blocker::Paused);
     }
     if !limits.start_limit.allows(&at) {

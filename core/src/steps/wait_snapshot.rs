@@ -113,6 +113,7 @@ impl<P> WaitScanner<'_, P> {
             route_blocker(route, || self.are_outputs_full).unwrap_or(WaitReason::Workers);
         let limits = [
             (WaitReason::CrashIsolation, partition.ledger.is_opening),
+            (WaitReason::Writes, partition.committed.is_suspended()),
             (
                 WaitReason::RateLimit,
                 self.is_rate_limited || partition.queue.is_rate_limited(),

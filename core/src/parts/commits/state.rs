@@ -34,6 +34,8 @@ pub(crate) struct CommitState {
     not_before: Timestamp,
     /// True if the broker rejects commits with an authorization error.
     denied: bool,
+    /// True if no record starts until a commit succeeds, because denied ones have taken too much of the outputs' capacity.
+    is_suspended: bool,
 }
 
 /// How many commits must be acknowledged after a commit got no response. The late request can overwrite one newer
@@ -58,6 +60,7 @@ impl Default for CommitState {
             commits_until_known_after_keep_alive: 0,
             not_before: Timestamp::ZERO,
             denied: false,
+            is_suspended: false,
         }
     }
 }
@@ -133,6 +136,16 @@ impl CommitState {
         self.denied
     }
 
+    /// Keeps the partition's records from starting until a commit succeeds.
+    pub(crate) fn suspend(&mut self) {
+        self.is_suspended = true;
+    }
+
+    #[inline]
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended
+    }
+
     pub(crate) fn is_withheld(&self) -> bool {
         self.not_before == Timestamp::NEVER
     }
@@ -195,6 +208,7 @@ impl CommitState {
     ) {
         let version = self.in_flight.take();
         self.denied = response == CommitAnswer::Denied;
+        self.is_suspended &= !matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
         match response {
             CommitAnswer::Stored => self.record_stored(version, latest),
             CommitAnswer::Unchanged | CommitAnswer::TooLarge => {}

@@ -120,10 +120,16 @@ impl PartitionQueue {
 }
 
 impl<P> Partition<P> {
-    /// Returns true unless the partition is paused by the user, is rate-limited, or waits for its ledger's first commit.
+    /// Returns true unless the partition is paused by the user, is rate-limited, or waits for a commit.
     #[inline]
     pub(crate) fn may_start(&self) -> bool {
-        !self.paused_by_user && !self.queue.is_rate_limited() && !self.ledger.is_opening
+        !self.paused_by_user && !self.queue.is_rate_limited() && !self.awaits_commit()
+    }
+
+    /// Returns true if no record starts before a commit is stored: its ledger's first one, or any after denied ones.
+    #[inline]
+    pub(crate) fn awaits_commit(&self) -> bool {
+        self.ledger.is_opening || self.committed.is_suspended()
     }
 
     /// Returns true if the partition belongs in its route's queue.
