@@ -19,6 +19,7 @@ mod gate;
 mod keep_alive;
 mod ledger;
 mod linger;
+mod loan;
 mod lookahead;
 mod map_format;
 mod map_size;

@@ -237,13 +237,13 @@ fn staged_outputs_commit_early_near_limit() {
                 ])
             })
     });
-    // The outputs (3,000 of 4 KB) are twelve times the output buffer, which is a sixteenth of the memory budget.
+    // The outputs (3,000 of 4 KB) are six times the output buffer, which is at most an eighth of the memory budget.
     let max = Cell::new(0);
     run.until_status("most records to complete", |status| {
         max.set(max.get().max(status.output_bytes));
         count::at_least(status.completed, 2_500)
     });
-    assert!(max.get() < 2 << 20, "{max:?} bytes");
+    assert!(max.get() < 3 << 20, "{max:?} bytes");
     // The last records wait for the interval, or for the stop.
     run.until_status("the remaining records to be staged", |status| {
         count::exactly(status.completed + status.staged as u64, 3_000)

@@ -162,6 +162,9 @@ pub struct BufferConfig {
     /// at workers. At this limit no record starts until some are acknowledged. 16 MiB is more than brokers accept at
     /// once.
     pub output_bytes: usize,
+    /// The bytes that transactions may use beyond these limits, for staged records and their outputs. They are borrowed from
+    /// large records, which may exceed `total_bytes` by as much again.
+    pub loan_bytes: usize,
 }
 
 impl Default for BufferConfig {
@@ -172,6 +175,7 @@ impl Default for BufferConfig {
             total_records: 500_000,
             total_bytes: 128 << 20,
             output_bytes: 16 << 20,
+            loan_bytes: 0,
         }
     }
 }

@@ -1,7 +1,11 @@
 //! Back-pressure on fetching: how many records fit into the buffers, and when partitions are paused.
 
 use super::Core;
-use crate::base::{Arrival, Gate, Mutant, PartitionSlot, Timestamp, mutated};
+use super::transactions::written_bytes;
+use crate::base::{
+    Arrival, CommitAnswer, Gate, Mutant, PartitionSlot, Speed, Timestamp, TransactionEnd, mutated,
+};
+use crate::parts::flow_control::loan;
 use crate::state::route::Route;
 use crate::state::route::merge::Merge;
 use crate::steps::back_pressure::review::{Consumption, RESUME_TIME};
@@ -116,6 +120,26 @@ impl<P, G: Gate<P>> Core<P, G> {
         Consumption::Running {
             min_records: per_worker.saturating_mul(route.concurrency() as usize),
         }
+    }
+
+    /// Grants outputs their [loan] after a large and quick transaction, and withdraws it after a slower one.
+    pub(super) fn update_output_loan(&mut self, end: &TransactionEnd<P>) {
+        let limits = &self.buffer_config;
+        let is_lent = self.outputs.max_bytes() > limits.output_bytes;
+        let mut answers = end.finished.partitions.iter().map(|part| part.answer);
+        let lends = match end.speed {
+            Speed::Quick => is_lent || loan::is_justified_by(written_bytes(&end.staged), limits),
+            // An abort says nothing about the link.
+            Speed::Usual => is_lent && answers.all(|answer| answer != CommitAnswer::Stored),
+            Speed::TooSlow => false,
+        };
+        let lent = if lends { loan::for_outputs(limits) } else { 0 };
+        if lent > 0 && !is_lent && self.staging.max_bytes().is_none() {
+            // Otherwise the next transaction could take the whole capacity.
+            self.staging.begin_slow_start(limits.output_bytes / 2);
+        }
+        self.outputs.set_max_bytes(limits.output_bytes + lent);
+        self.buffers.set_lent_to_outputs(lent);
     }
 
     /// Returns when [`Core::tick`] is next needed for the buffers.

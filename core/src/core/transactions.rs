@@ -96,6 +96,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Event: the transaction in flight has ended. The records that are no longer needed are left in `end`. Freeing
     /// them takes milliseconds, so the caller should start the next transaction first.
     pub fn transaction_ended(&mut self, end: &mut TransactionEnd<P>, now: Timestamp) {
+        self.update_output_loan(end);
         let TransactionEnd {
             finished,
             staged,
@@ -104,7 +105,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         match speed {
             Speed::TooSlow => self.staging.record_slow(written_bytes(staged)),
             Speed::Usual => {}
-            Speed::Quick => self.staging.record_quick(self.buffer_config.output_bytes),
+            Speed::Quick => self.staging.record_quick(self.outputs.max_bytes()),
         }
         if self.commit_in_flight() != Some(finished.plan) {
             return;
@@ -117,7 +118,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         {
             // Commit the records that the size limit left out at once: they have already waited a commit interval.
             self.commits.schedule_commit_at(now);
-            self.staging.record_stored(self.buffer_config.output_bytes);
+            self.staging.record_stored(self.outputs.max_bytes());
         }
         self.commit_finished(finished, now);
         self.suspend_denied(now);

@@ -2,6 +2,7 @@
 
 pub(crate) mod buffers;
 pub(crate) mod fair_share;
+pub(crate) mod loan;
 pub(crate) mod outputs;
 pub(crate) mod rate_limit;
 pub(crate) mod start_limit;

@@ -42,7 +42,7 @@ impl<P> BackPressure<'_, P> {
         let partition = &mut self.partitions[slot.index()];
         let (own, level) = (partition.buffered, self.buffers.level(partition.buffered));
         if own.records() > 0 {
-            partition.fetch.record_level = Some(level / own.records() as Level);
+            partition.fetch.record_level = Some(self.buffers.level_per_record(own));
         }
         let has_share = level - partition.fetch.level_at_resume > self.reviews.share;
         if self.buffers.must_pause(own) {
@@ -166,8 +166,7 @@ impl<P> BackPressure<'_, P> {
 
     /// Returns the level of a partition's buffered and unfetched records.
     fn demand(&self, partition: &Partition<P>) -> Level {
-        let all = self.buffers.totals();
-        let mean = || self.buffers.level(all) / all.records().max(1) as Level;
+        let mean = || self.buffers.level_per_record(self.buffers.totals());
         let unfetched = partition.unfetched().unwrap_or(0) as Level;
         self.buffers.level(partition.buffered)
             + unfetched * partition.fetch.record_level.unwrap_or_else(mean)

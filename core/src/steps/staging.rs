@@ -67,7 +67,9 @@ impl<P> StagingHandler<'_, P> {
         if staged.has_writes() {
             self.staging.add_write(lane);
         }
-        self.partitions[at.slot.index()].staged_records.push(staged);
+        let partition = &mut self.partitions[at.slot.index()];
+        self.buffers.stage(&mut partition.buffered, at.bytes);
+        partition.staged_records.push(staged);
     }
 
     /// Returns true if staged records use so much of the buffers that they should be committed before the interval
@@ -94,6 +96,11 @@ impl<P> StagingHandler<'_, P> {
     /// Releases the capacity of a record that is no longer staged or in a transaction.
     pub(crate) fn remove_staged(&mut self, staged: &Staged<P>) {
         self.staging.remove_staged(staged.at.bytes);
+        let partition = &mut self.partitions[staged.at.slot.index()];
+        let own = partition
+            .is_current(staged.at.epoch)
+            .then_some(&mut partition.buffered);
+        self.buffers.unstage(own, staged.at.bytes);
         self.outputs.remove(staged.bytes);
         if staged.has_writes() {
             self.staging.remove_write(staged.lane);

@@ -121,6 +121,7 @@ fn config(scenario: &Scenario) -> Config<Record> {
             total_records: BUFFER_BYTES / RECORD_OVERHEAD,
             total_bytes: BUFFER_BYTES,
             output_bytes: BUDGET / 16,
+            loan_bytes: BUFFER_BYTES,
         },
         commit: CommitConfig::default(),
         hash_key: |_, record| Some(record.key),

@@ -9,6 +9,8 @@
 //!             engine's own tables
 //! ```
 //!
+//! Few members have large records, so transactions borrow that share for their staged records and outputs.
+//!
 //! These shares don't depend on the number of partitions. Within the last, the prefetch grows with it (`fetch_size.rs`).
 
 use keyway_core::BufferConfig;
@@ -67,6 +69,7 @@ impl MemoryBudget {
             total_records,
             total_bytes,
             output_bytes: self.0 / 16,
+            loan_bytes: total_bytes,
         }
     }
 }

@@ -157,6 +157,7 @@ fn draw_core(rng: &mut Rng) -> Config<Payload> {
             total_records: total,
             total_bytes: 1 << 20,
             output_bytes: 1 << 20,
+            loan_bytes: 0,
         },
         commit: CommitConfig {
             interval: Duration::from_micros(rng.pick(&[0, 100, 2_000])),

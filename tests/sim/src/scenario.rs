@@ -335,6 +335,7 @@ fn draw_buffers(rng: &mut Rng) -> BufferConfig {
         total_records: total,
         total_bytes: if rng.chance(200) { 100 } else { 1 << 20 },
         output_bytes: rng.pick(&[25, 60, 1 << 20]),
+        loan_bytes: 0,
     }
 }
 

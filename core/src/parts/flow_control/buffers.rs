@@ -14,7 +14,10 @@
 //! While most records wait for their causal dependencies, each partition gets an equal part of the first three fifths
 //! instead. Otherwise the partitions that are ahead would fill the buffers and leave no capacity for those
 //! dependencies.
+//!
+//! Staged records that are on [loan] count against none of these limits.
 
+use super::loan;
 use super::watermarks::{FlowState, Level};
 use crate::base::{Arrival, BatchConfig, BufferConfig, Mutant, mutated};
 
@@ -45,6 +48,8 @@ const NEARLY_FULL_DIVISOR: usize = 16;
 pub(crate) struct Buffered {
     records: usize,
     bytes: usize,
+    /// The part of them that waits for a transaction, or is in one.
+    staged: Capacity,
 }
 
 impl Buffered {
@@ -127,6 +132,10 @@ pub(crate) struct Buffers {
     assigned_partitions: usize,
     /// Records in the core or at workers, including those of ended assignments.
     totals: Buffered,
+    /// What staged records may borrow.
+    loan: Capacity,
+    /// The bytes of the overdraft that outputs have borrowed.
+    lent_to_outputs: usize,
     /// The number of records dispatched to workers.
     at_workers: usize,
     pub(crate) state: FlowState,
@@ -142,6 +151,8 @@ impl Buffers {
             limits,
             assigned_partitions: 0,
             totals: Buffered::default(),
+            loan: loan::for_staged(&limits),
+            lent_to_outputs: 0,
             at_workers: 0,
             state: FlowState::Filling { was_slow: false },
             turnover: Buffered::default(),
@@ -174,6 +185,37 @@ impl Buffers {
     pub(crate) fn shrink(&mut self, own: &mut Buffered, bytes: u32) {
         own.bytes -= bytes as usize;
         self.totals.bytes -= bytes as usize;
+    }
+
+    /// Counts a buffered record as staged.
+    #[inline]
+    pub(crate) fn stage(&mut self, own: &mut Buffered, bytes: u32) {
+        own.staged.add(bytes);
+        self.totals.staged.add(bytes);
+    }
+
+    /// Undoes [`Buffers::stage`]. `own` is `None` if the record's assignment has ended.
+    #[inline]
+    pub(crate) fn unstage(&mut self, own: Option<&mut Buffered>, bytes: u32) {
+        if let Some(own) = own {
+            own.staged.take(bytes);
+        }
+        self.totals.staged.take(bytes);
+    }
+
+    pub(crate) fn set_lent_to_outputs(&mut self, bytes: usize) {
+        self.lent_to_outputs = bytes;
+    }
+
+    /// Returns what counts against the limits: all that is not on loan.
+    #[inline]
+    fn charged(&self, of: Buffered) -> Capacity {
+        let Buffered {
+            records,
+            bytes,
+            staged,
+        } = of;
+        Capacity { records, bytes }.minus(loan::borrowed(staged, self.totals.staged, self.loan))
     }
 
     /// Removes a record of the current assignment.
@@ -222,6 +264,7 @@ impl Buffers {
 
     /// Returns how many more records and bytes a partition may receive before it reaches its limit.
     fn free_capacity(&self, own: Buffered) -> (usize, usize) {
+        let (own, all) = (self.charged(own), self.charged(self.totals));
         let free_capacity = |limit: usize, own: usize, total: usize, all: usize| {
             if self.equal_shares {
                 return limit.min(self.equal_share_limit(total)).saturating_sub(own);
@@ -242,13 +285,13 @@ impl Buffers {
                 limits.partition_records,
                 own.records,
                 limits.total_records,
-                self.totals.records,
+                all.records,
             ),
             free_capacity(
                 limits.partition_bytes,
                 own.bytes,
                 limits.total_bytes,
-                self.totals.bytes,
+                all.bytes,
             ),
         )
     }
@@ -257,7 +300,12 @@ impl Buffers {
     /// pause their partitions. In the reserve it takes half of the free bytes.
     pub(crate) fn max_records_to_fetch(&self) -> usize {
         let free = match self.bytes_until_full() {
-            0 => self.limits.total_bytes.saturating_sub(self.totals.bytes) / 2,
+            0 => {
+                self.limits
+                    .total_bytes
+                    .saturating_sub(self.charged(self.totals).bytes)
+                    / 2
+            }
             bytes => bytes,
         };
         let mean = self.totals.bytes / self.totals.records.max(1);
@@ -266,7 +314,7 @@ impl Buffers {
 
     /// Returns true if the partition has reached its record or byte limit.
     pub(crate) fn must_pause(&self, own: Buffered) -> bool {
-        let limit = self.partition_limits();
+        let (own, limit) = (self.charged(own), self.partition_limits());
         own.records >= limit.records || own.bytes >= limit.bytes
     }
 
@@ -274,7 +322,7 @@ impl Buffers {
     /// refetching what the pause discarded over many records. The records of `deferred` keys are replenished, so
     /// they may take another quarter.
     pub(crate) fn may_resume(&self, own: Buffered, deferred: Capacity) -> bool {
-        let limit = self.partition_limits();
+        let (own, limit) = (self.charged(own), self.partition_limits());
         let is_low = |own: usize, deferred: usize, limit: usize| {
             own <= limit / RESUME_DIVISOR + deferred.min(limit / 4)
         };
@@ -284,7 +332,7 @@ impl Buffers {
 
     /// Returns true if the partition has half of its limit, or fetching pauses for all.
     pub(crate) fn is_half_full(&self, own: Buffered) -> bool {
-        let limit = self.partition_limits();
+        let (own, limit) = (self.charged(own), self.partition_limits());
         own.records >= limit.records / 2
             || own.bytes >= limit.bytes / 2
             || self.are_at_pause_threshold()
@@ -304,7 +352,7 @@ impl Buffers {
     }
 
     /// Returns the current limits of one partition. An empty partition is always within them.
-    fn partition_limits(&self) -> Buffered {
+    fn partition_limits(&self) -> Capacity {
         let free = |total: usize, all: usize| {
             if self.equal_shares {
                 self.equal_share_limit(total)
@@ -314,14 +362,14 @@ impl Buffers {
                 dynamic_limit.max(self.guaranteed_capacity(total)).max(1)
             }
         };
-        let limits = &self.limits;
-        Buffered {
+        let (limits, all) = (&self.limits, self.charged(self.totals));
+        Capacity {
             records: limits
                 .partition_records
-                .min(free(limits.total_records, self.totals.records)),
+                .min(free(limits.total_records, all.records)),
             bytes: limits
                 .partition_bytes
-                .min(free(limits.total_bytes, self.totals.bytes)),
+                .min(free(limits.total_bytes, all.bytes)),
         }
     }
 
@@ -337,12 +385,13 @@ impl Buffers {
 
     /// Returns true if the buffers have reached the pause threshold of three fifths. The rest is the reserve.
     pub(crate) fn are_at_pause_threshold(&self) -> bool {
-        self.totals.records >= pause_threshold(self.limits.total_records)
+        self.charged(self.totals).records >= pause_threshold(self.limits.total_records)
             || self.bytes_until_full() == 0
     }
 
     pub(crate) fn bytes_until_full(&self) -> usize {
-        self.full_bytes().saturating_sub(self.totals.bytes)
+        self.full_bytes()
+            .saturating_sub(self.charged(self.totals).bytes)
     }
 
     /// Returns the pause threshold in bytes. A lone partition stays just below its own limit of half the buffers: pausing it would
@@ -366,21 +415,31 @@ impl Buffers {
         (self.are_at_pause_threshold() && !self.state.is_draining()) || self.are_overdrawn()
     }
 
-    /// Returns true if the buffers hold twice their limit. That takes many partitions, since each may have one record of any size.
+    /// Returns true if the buffers and the loan hold twice the buffers' limit. That takes many partitions, since each may have one record of any size.
     pub(crate) fn are_overdrawn(&self) -> bool {
-        self.totals.bytes / 2 >= self.limits.total_bytes
+        (self.totals.bytes + self.lent_to_outputs) / 2 >= self.limits.total_bytes
     }
 
     pub(crate) fn level(&self, of: Buffered) -> Level {
+        self.level_of(self.charged(of))
+    }
+
+    /// Returns the level that another record of their mean size would add.
+    pub(crate) fn level_per_record(&self, of: Buffered) -> Level {
+        let Buffered { records, bytes, .. } = of;
+        self.level_of(Capacity { records, bytes }) / records.max(1) as Level
+    }
+
+    fn level_of(&self, of: Capacity) -> Level {
         let part = |used: usize, total: usize| used as Level / total.max(1) as Level;
         part(of.records, self.limits.total_records).max(part(of.bytes, self.limits.total_bytes))
     }
 
     /// Returns what the buffers hold, as a fraction of the pause threshold.
     pub(crate) fn fill(&self) -> f64 {
-        let records =
-            self.totals.records as f64 / pause_threshold(self.limits.total_records) as f64;
-        records.max(self.totals.bytes as f64 / self.full_bytes() as f64)
+        let all = self.charged(self.totals);
+        let records = all.records as f64 / pause_threshold(self.limits.total_records) as f64;
+        records.max(all.bytes as f64 / self.full_bytes() as f64)
     }
 
     /// Returns the level that partitions divide by their demands; `None` if each has a fixed limit instead.

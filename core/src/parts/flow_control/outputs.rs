@@ -12,7 +12,7 @@ use crate::core::Core;
 /// Tracks the outputs in flight against their byte limit.
 #[derive(Debug)]
 pub(crate) struct Outputs {
-    /// The byte limit, from [`BufferConfig::output_bytes`](crate::BufferConfig::output_bytes).
+    /// The byte limit: [`BufferConfig::output_bytes`](crate::BufferConfig::output_bytes), and any [loan](super::loan).
     max_bytes: usize,
     /// The bytes of outputs that are in flight or wait for their transaction.
     bytes: usize,
@@ -33,6 +33,14 @@ impl Outputs {
             has_blocked_starts: false,
             writes: 0,
         }
+    }
+
+    pub(crate) fn max_bytes(&self) -> usize {
+        self.max_bytes
+    }
+
+    pub(crate) fn set_max_bytes(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
     }
 
     pub(crate) fn add(&mut self, bytes: u32) {

@@ -92,6 +92,11 @@ impl Builder {
         }
         let budget = self.checked_budget()?;
         let mut buffers = budget.buffers();
+        // Causal delivery queues its early records in the same share. And a lowered `partition_buffer` must hold.
+        let is_lowered = |records| records < buffers.partition_records;
+        if self.causal.is_some() || self.partition_records.is_some_and(is_lowered) {
+            buffers.loan_bytes = 0;
+        }
         if let Some(records) = self.partition_records {
             in_range(
                 "partition_buffer",

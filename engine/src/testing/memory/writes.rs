@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use keyway_core::{
-    Carried, CommitFinished, DeadLetter, Speed, Staged, Transaction, TransactionEnd,
+    Carried, CommitAnswer, CommitFinished, DeadLetter, Speed, Staged, Transaction, TransactionEnd,
 };
 
 use super::MemoryCluster;
@@ -214,11 +214,17 @@ impl MemoryCluster {
             }
             None => CommitFinished::aborted(&plan),
         };
+        let mut answers = finished.partitions.iter().map(|part| part.answer);
+        let is_stored = answers.any(|answer| answer == CommitAnswer::Stored);
         Transacted {
             end: TransactionEnd {
                 finished,
                 staged,
-                speed: Speed::Usual,
+                speed: if is_stored {
+                    Speed::Quick
+                } else {
+                    Speed::Usual
+                },
             },
             rejections,
             recovered: self.log.outputs[before..]

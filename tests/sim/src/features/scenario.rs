@@ -188,6 +188,7 @@ impl Scenario {
                     total_records: partition_records * 5 * if isolates { partitions } else { 1 },
                     total_bytes: 1 << 24,
                     output_bytes: rng.pick(&[30, 1 << 20]),
+                    loan_bytes: 0,
                 },
                 commit: CommitConfig {
                     interval: Duration::from_millis(rng.pick(&[0, 20, 100])),
