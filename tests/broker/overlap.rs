@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use keyway::{Builder, Engine, Output, Record};
 use keyway_tests::cluster::Cluster;
-use keyway_tests::proxy::{
-    ADD_OFFSETS_TO_TXN, INIT_PRODUCER_ID, PRODUCE, Proxy, TXN_OFFSET_COMMIT,
-};
+use keyway_tests::proxy::{INIT_PRODUCER_ID, PRODUCE, Proxy, TXN_OFFSET_COMMIT};
 use keyway_tests::random::Random;
-use keyway_tests::{count, wait};
+use keyway_tests::wait;
 
 use crate::STEP_TIMEOUT;
 use crate::transactions::{Pipeline, assert_each_once, drain_and_wait, start, until_complete};
@@ -38,31 +36,9 @@ fn start_and_hold(pipeline: &Pipeline<'_>, builder: Builder, api_key: i16) -> (E
 }
 
 #[test]
-fn offsets_follow_the_acks_by_default() {
-    let pipeline = Pipeline::on(Cluster::start(), 1);
-    let (engine, proxy) = start_and_hold(&pipeline, pipeline.copying_builder(), PRODUCE);
-    let before = proxy.responses(ADD_OFFSETS_TO_TXN);
-    pipeline.produce_range(1, 1..2);
-    wait::until("a held output", STEP_TIMEOUT, || {
-        proxy.has_held().then_some(())
-    });
-    // Early offsets would have had their response at about the time of AddPartitionsToTxn's, which the output waits for.
-    pipeline.produce_range(1, 2..3);
-    wait::until("the next record, a round trip later", STEP_TIMEOUT, || {
-        count::at_least(engine.status().staged, 2).then_some(())
-    });
-    assert_eq!(proxy.responses(ADD_OFFSETS_TO_TXN), before);
-
-    proxy.hold(None);
-    until_complete(&engine, 3);
-    drain_and_wait(&engine);
-    assert_each_once(&pipeline.outputs(), 3);
-}
-
-#[test]
 fn offsets_do_not_wait_for_acks_but_the_commit_does() {
     let pipeline = Pipeline::on(Cluster::start(), 1);
-    let builder = pipeline.copying_builder().overlap_offsets();
+    let builder = pipeline.copying_builder();
     let (engine, proxy) = start_and_hold(&pipeline, builder, PRODUCE);
     let before = proxy.responses(TXN_OFFSET_COMMIT);
     pipeline.produce_range(1, 1..2);
@@ -88,7 +64,6 @@ fn rejected_offsets_win_over_the_outputs_they_purge() {
     let out = pipeline.out.clone();
     let builder = pipeline
         .builder()
-        .overlap_offsets()
         .handler(move |record: &Record| {
             let numbers = if record.offset() == 0 { 0..1 } else { 1..11 };
             let output = |n: u8| Output::to(out.as_str()).key_of(record).value(n.to_string());
@@ -122,7 +97,7 @@ fn rejected_offsets_win_over_the_outputs_they_purge() {
 #[test]
 fn hung_offsets_replace_the_producer_before_the_transaction_timeout() {
     let pipeline = Pipeline::on(Cluster::start(), 1);
-    let builder = pipeline.copying_builder().overlap_offsets();
+    let builder = pipeline.copying_builder();
     let (engine, proxy) = start_and_hold(&pipeline, builder, TXN_OFFSET_COMMIT);
     let before = proxy.responses(INIT_PRODUCER_ID);
     pipeline.produce_range(1, 1..2);

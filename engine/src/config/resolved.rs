@@ -142,8 +142,6 @@ pub(crate) struct Settings {
     pub(crate) commit: CommitConfig,
     /// Set if commits are transactional.
     pub(crate) transactional_id: Option<TransactionalId>,
-    /// True if a distant transaction may send its offsets beside its outputs.
-    pub(crate) overlaps_offsets: bool,
     pub(crate) commit_timeout: Duration,
     pub(crate) revoke_wait: RevokeWait,
     /// The length of the membership lease, if it was set. Zero turns it off.

@@ -245,7 +245,6 @@ impl KafkaThreads<'_> {
             commit_builder,
             timeout,
             transaction_timeout: transaction_timeout(client),
-            overlaps_offsets: settings.overlaps_offsets,
             shared: Arc::clone(&self.shared),
             read_back,
             replies: self.responses.map(|finished| match finished {

@@ -129,17 +129,6 @@ impl Builder {
         }
     }
 
-    /// Sends a transaction's offsets while its outputs await their acknowledgements, which saves two round trips. Default: off.
-    ///
-    /// It acts only with [`CommitMode::Transactional`] and a round trip of 20 ms or more, and not with causal delivery or while a
-    /// broker throttles the producer. The guarantees stay the same. But a lost connection can stall the member for two seconds
-    /// longer, and a crash more often leaves pending offsets, which delay its partitions until the transaction times out.
-    #[doc(alias = "sendOffsetsToTransaction")]
-    pub fn overlap_offsets(mut self) -> Self {
-        self.overlaps_offsets = true;
-        self
-    }
-
     /// Sets how long to wait for the broker's response to a commit. After that the commit's outcome is unknown.
     /// Default: 10 s; at least 100 ms.
     pub fn commit_timeout(mut self, timeout: Duration) -> Self {

@@ -267,7 +267,6 @@ impl Builder {
                     ..CommitConfig::default()
                 },
                 transactional_id: transactional.then(|| transactional_id(&self.client)),
-                overlaps_offsets: self.overlaps_offsets,
                 commit_timeout: self.commit_timeout.min(MAX_DURATION),
                 revoke_wait,
                 lease: self.lease.map(|lease| lease.min(MAX_DURATION)),

@@ -99,7 +99,6 @@ pub(crate) struct Transactor {
     pub(crate) timeout: Duration,
     /// How long a transaction may stay open.
     pub(crate) transaction_timeout: Duration,
-    pub(crate) overlaps_offsets: bool,
     pub(crate) shared: Arc<Shared>,
     pub(crate) read_back: ReadBack,
     pub(crate) replies: Replies<CommitWork<Transacted>>,

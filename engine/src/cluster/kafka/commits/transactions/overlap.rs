@@ -1,5 +1,4 @@
 //! Sends a transaction's offsets while its messages are in flight, which saves two round trips to a distant broker.
-//! It is off by default, since offsets that hang are noticed later.
 //!
 //! ```text
 //!   in sequence   add partitions, produce, acks --> add offsets, offsets --> commit
@@ -28,7 +27,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 /// The offsets may queue behind the messages. So the previous transaction must have taken at most the timeout divided by this.
 const QUICK_TIMEOUT_DIVISOR: u32 = 8;
 
-/// In a debug build, this variable makes transactions overlap at any distance and without the setting, for the fault tests.
+/// In a debug build, this variable makes transactions overlap at any distance, for the fault tests.
 const FORCE_ENV_VAR: &str = "FORCE_KEYWAY_TRANSACTION_OVERLAP";
 
 /// Decides which transactions overlap.
@@ -76,9 +75,6 @@ impl Overlap {
 impl Transactor {
     /// Returns true if this transaction may overlap. Call it once for each, before its first step.
     pub(super) fn begin_overlap(&mut self, writes: &StagedWrites) -> bool {
-        if !self.overlaps_offsets && !self.state.overlap.is_forced {
-            return false;
-        }
         let producers = &self.producers;
         let (round_trip, throttled_until) =
             (producers.min_round_trip(), producers.throttled_until());
