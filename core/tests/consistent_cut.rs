@@ -109,35 +109,29 @@ fn revoke_commits_all_partitions() {
     assert_eq!(planned_slots(&fixture), [0, 1]);
 }
 
-/// If transactions ignored the staging order, the one after the rejection would commit records 2 and 3, which may be
-/// caused by record 1.
-#[test]
-fn transaction_ends_before_rolled_back_record() {
+/// Returns a fixture in slow start, in which the outputs of two records fill their buffer.
+fn in_slow_start() -> Fixture<ConsistentCutGate> {
     let mut config = pool(4);
     config.commit.transactional = true;
+    config.buffers.output_bytes = 400;
+    config.first_transaction_bytes = Some(100);
     let mut fixture = fixture(config);
     fixture.arrive(&[(1, "a"), (2, "b"), (3, "c")]);
+    fixture
+}
+
+#[test]
+fn transactions_pass_a_rejected_record() {
+    let mut fixture = in_slow_start();
     fixture.stage(&[1], 1);
-    fixture.stage(&[2], 1);
     fixture.advance_clock(COMMIT_INTERVAL);
-    assert_eq!(fixture.offsets_in_transaction(), [1, 2]);
     fixture.reject(1);
-    fixture.stage(&[3], 1);
-    assert!(!fixture.core.is_clean(PartitionSlot(0)));
+    fixture.stage(&[2, 3], 200);
     fixture.advance_clock(COMMIT_BACKOFF);
-    fixture.advance_clock(COMMIT_INTERVAL / 2);
-    if fixture.open_transaction.is_some() {
-        assert_eq!(
-            fixture.offsets_in_transaction(),
-            [0_i64; 0],
-            "only the earlier offsets are committed"
-        );
+    for offset in [2, 3] {
+        assert_eq!(fixture.offsets_in_transaction(), [offset]);
         fixture.respond(CommitAnswer::Stored);
     }
     fixture.advance_clock(RETRY_DELAY);
-    fixture.stage(&[1], 1);
-    fixture.advance_clock(COMMIT_INTERVAL);
-    assert_eq!(fixture.offsets_in_transaction(), [1, 2, 3]);
-    fixture.respond(CommitAnswer::Stored);
-    assert!(fixture.core.is_empty() && fixture.core.is_all_clean());
+    assert_eq!(fixture.running(), [1]);
 }

@@ -52,16 +52,45 @@ impl CausalGate {
             self.unmerged_headers.insert(record, causes);
         }
         self.apply_mutants(&causes);
-        let at = (channel, record.1);
-        let mut dependencies = self.merge_and_compare(at, &causes);
-        if self.follows_lineage() {
-            dependencies =
-                self.apply_lineage(at, dependencies, &causes, payload.lineage(), is_complete);
-        }
+        let dependencies = self.unmet((channel, record.1), &causes, payload, is_complete);
         if self.channels.hold(record, dependencies) {
             return Admission::Held;
         }
         Admission::Ready
+    }
+
+    /// Returns what the record at `at` has to wait for in the gate's scope.
+    fn unmet(
+        &mut self,
+        at: (Channel, Offset),
+        causes: &CausesView<'_>,
+        payload: &impl CarriesCauses,
+        is_complete: IsComplete<'_>,
+    ) -> Vec<Dependency> {
+        let dependencies = self.merge_and_compare(at, causes);
+        if !self.follows_lineage() {
+            return dependencies;
+        }
+        self.apply_lineage(at, dependencies, causes, payload.lineage(), is_complete)
+    }
+
+    /// Like [`Self::unmet`], for a record that has arrived before. An invalid header was handled then, and a fallback counted.
+    pub(super) fn unmet_again(
+        &mut self,
+        (slot, offset): Record,
+        payload: &impl CarriesCauses,
+        is_complete: IsComplete<'_>,
+    ) -> Vec<Dependency> {
+        let value = payload.causes().ok().flatten();
+        let value = value.filter(|value| value.len() <= self.config.causes_budget);
+        let causes = value.and_then(|value| self.channels.read(value).ok()?);
+        let (Some(channel), Some(causes)) = (self.channel(slot), causes) else {
+            return Vec::new();
+        };
+        let fallbacks = self.lineage_fallbacks;
+        let dependencies = self.unmet((channel, offset), &causes, payload, is_complete);
+        self.lineage_fallbacks = fallbacks;
+        dependencies
     }
 
     /// Parses a record's causes header. Returns `None` if all its causes were seen before and are known to be complete.

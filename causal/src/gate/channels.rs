@@ -281,6 +281,25 @@ impl Channels {
         true
     }
 
+    /// Like [`Self::hold`], for a record that may be waiting or released. These dependencies replace those that it has.
+    pub(super) fn hold_again(&mut self, record: Record, mut dependencies: Vec<Dependency>) -> bool {
+        if dependencies.is_empty() {
+            return false;
+        }
+        let Some(queued_on) = self.waiting.dependencies(record).first() else {
+            self.freed.retain(|freed| *freed != record);
+            return self.hold(record, dependencies);
+        };
+        // A second queue entry would be harmless, but each rollback would add one.
+        if let Some(index) = dependencies.iter().position(|it| it == queued_on) {
+            dependencies[..=index].rotate_right(1);
+        } else {
+            self.queue_on_dependency(record, &mut dependencies);
+        }
+        self.waiting.insert(record, dependencies);
+        true
+    }
+
     /// Holds a record indefinitely, because its header can't be decoded.
     pub(super) fn wait_forever(&mut self, record: Record) {
         self.waiting.insert(record, Vec::new());

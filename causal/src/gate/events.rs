@@ -24,6 +24,32 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         self.on_arrival((slot, offset), channel, payload, is_complete)
     }
 
+    fn would_hold(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &P,
+        is_complete: IsComplete<'_>,
+    ) -> bool {
+        !self
+            .unmet_again((slot, offset), payload, is_complete)
+            .is_empty()
+    }
+
+    fn readmit(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &P,
+        is_complete: IsComplete<'_>,
+    ) -> Admission {
+        let dependencies = self.unmet_again((slot, offset), payload, is_complete);
+        if self.channels.hold_again((slot, offset), dependencies) {
+            return Admission::Held;
+        }
+        Admission::Ready
+    }
+
     fn read_below(&mut self, slot: PartitionSlot, next: Offset) {
         if let Some(channel) = self
             .tracked_channel(slot)

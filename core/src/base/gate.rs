@@ -24,7 +24,8 @@ pub enum Admission {
     Held,
 }
 
-/// Returns true if the record at an offset of an assigned partition is complete, or finished and staged.
+/// Returns true if the record at an offset of an assigned partition is complete, or finished and staged. After a
+/// rejection of its outputs, staged is not enough.
 pub type IsComplete<'a> = &'a dyn Fn(PartitionSlot, Offset) -> bool;
 
 /// Decides which arriving records have to wait for their causes.
@@ -42,6 +43,32 @@ pub trait Gate<P> {
         payload: &mut P,
         is_complete: IsComplete<'_>,
     ) -> Admission;
+
+    /// Returns true if a record that was admitted before would be blocked now, as after a rollback of its cause.
+    #[inline]
+    fn would_hold(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &P,
+        is_complete: IsComplete<'_>,
+    ) -> bool {
+        let _ = (slot, offset, payload, is_complete);
+        false
+    }
+
+    /// Blocks a record if [`Gate::would_hold`] is true of it. A record that is blocked already stays so, whatever this returns.
+    #[inline]
+    fn readmit(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &P,
+        is_complete: IsComplete<'_>,
+    ) -> Admission {
+        let _ = (slot, offset, payload, is_complete);
+        Admission::Ready
+    }
 
     /// Event: the partition was read up to `next`, so the offsets without a record below it are complete.
     #[inline]
@@ -92,7 +119,7 @@ pub trait Gate<P> {
         let _ = (slot, offset);
     }
 
-    /// Event: the record is complete, or finished and staged.
+    /// Event: the record is complete, or finished and staged. Repeated at the commit of a record that was rejected before.
     #[inline]
     fn completed(&mut self, slot: PartitionSlot, offset: Offset) {
         let _ = (slot, offset);

@@ -373,6 +373,14 @@ mutants! {
         ForeignMapIgnored,
         /// An ancestor still counts as complete after it was rolled back.
         RolledBackAncestorCounts,
+        /// The staged effects of a rolled-back record stay staged.
+        StagedEffectsStay,
+        /// The effects of a rolled-back record that the gate has released may still start.
+        WaitingEffectsStart,
+        /// An effect that was running when its cause was rolled back is staged.
+        RunningEffectsStaged,
+        /// The retry of a rejected record releases its effects before it is committed.
+        RetrySpeculated,
     }
     /// The mutants of lineages that scripted cases catch.
     LINEAGE {

@@ -99,6 +99,12 @@ pub enum Verdict<P> {
     },
     /// The handler skipped the record, which counts as complete.
     Skipped,
+    /// The same with the payload, for a gate that [keeps a cut](super::Gate::keeps_cut) in transactions. The record runs again
+    /// if a cause of it is rolled back. For the same reason, report each success as `Staged` there.
+    StagedSkip {
+        /// The payload, which then returns to its lane.
+        payload: P,
+    },
     /// The attempt failed.
     Failed {
         /// The payload, which returns to its lane.
@@ -156,9 +162,11 @@ impl<P> Verdict<P> {
     /// Returns true if the worker starts no more records of this lane until the core reopens it.
     pub fn closes_lane(&self) -> bool {
         match self {
-            Verdict::Done | Verdict::DoneWith(_) | Verdict::Staged { .. } | Verdict::Skipped => {
-                false
-            }
+            Verdict::Done
+            | Verdict::DoneWith(_)
+            | Verdict::Staged { .. }
+            | Verdict::Skipped
+            | Verdict::StagedSkip { .. } => false,
             Verdict::Outputs { .. }
             | Verdict::Failed { .. }
             | Verdict::GiveUp { .. }

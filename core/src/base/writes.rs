@@ -117,7 +117,7 @@ impl<P> Staged<P> {
     }
 }
 
-/// A sequence number in the order in which records are first staged, across partitions. Within this member a record is
+/// A sequence number in the order in which records are staged, across partitions. Within this member a record is
 /// always staged after its causes, so every prefix of this order includes the causes of its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StageOrder(pub(crate) u64);

@@ -164,12 +164,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         task.at.lane = index;
         let route = self.partitions[slot.index()].route;
         if awaiting_causes {
-            self.awaiting_causes.insert((slot, task.at.offset), index);
-            if self.routes[route.index()].has_causal_merge()
-                && let Some(held) = self.partitions[slot.index()].held_mut()
-            {
-                held.insert(task.at.offset, self.stats.timestamp_of(&task.payload));
-            }
+            let timestamp = |core: &Self| core.stats.timestamp_of(&task.payload);
+            self.await_causes((slot, task.at.offset), index, timestamp);
         }
         if !awaiting_causes
             && fast_path

@@ -340,8 +340,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns true if the partition may be released: nothing is left to commit, and no commit of it is in flight.
     pub fn is_clean(&self, slot: PartitionSlot) -> bool {
-        let is_whole = !self.gate.owes_rider(slot) && !self.staging.has_rollback_of(slot);
-        self.partitions[slot.index()].is_clean() && is_whole
+        self.partitions[slot.index()].is_clean() && !self.gate.owes_rider(slot)
     }
 
     /// Returns true if all partitions may be released.

@@ -240,7 +240,8 @@ impl<P, G: Gate<P>> Core<P, G> {
                     Ending::Success {
                         has_outputs: bytes > 0,
                     },
-                ) =>
+                )
+                && !self.has_lost_cause(&at, &payload) =>
             {
                 self.stage_success(Sending::new(at, payload, update, bytes));
             }
@@ -380,6 +381,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.stats.count_skipped(&at);
                 self.complete_or_stage(at, None, now);
             }
+            Verdict::StagedSkip { payload } => self.apply_staged_skip(at, payload, now),
             Verdict::Failed { payload, .. }
             | Verdict::GiveUp { payload }
             | Verdict::DeadLetter { payload }

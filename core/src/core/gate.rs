@@ -1,9 +1,11 @@
 //! Causal gating: releases the records that the [`Gate`] has unblocked.
 
+mod rollback;
+
 use keyway_offsets::Offset;
 
 use super::Core;
-use crate::base::{Gate, Mutant, PartitionSlot, Timestamp, mutated};
+use crate::base::{Gate, LaneIndex, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::commits::staging::Staging;
 use crate::state::partition::Partition;
 
@@ -13,8 +15,10 @@ pub(super) fn completions<'a, P>(
     staging: &'a Staging,
 ) -> impl Fn(PartitionSlot, Offset) -> bool + 'a {
     move |slot, offset| {
+        if staging.rollbacks.is_doubted((slot, offset)) {
+            return mutated(Mutant::RolledBackAncestorCounts);
+        }
         partitions[slot.index()].tracker.is_complete(offset)
-            || mutated(Mutant::RolledBackAncestorCounts) && staging.is_rolled_back((slot, offset))
     }
 }
 
@@ -32,8 +36,31 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Reports the partition's base offset, below which every record is complete, to the gate.
     pub(super) fn report_base_to_gate(&mut self, slot: PartitionSlot) {
+        self.gate.settled(slot, self.base_for_gate(slot));
+    }
+
+    #[inline]
+    fn base_for_gate(&self, slot: PartitionSlot) -> Offset {
         let base = self.partitions[slot.index()].tracker.base();
-        self.gate.settled(slot, base);
+        let doubted = self.staging.rollbacks.first_doubted(slot);
+        doubted.map_or(base, |doubted| doubted.min(base))
+    }
+
+    /// Registers a record that the gate holds in this lane. `timestamp` returns the record's timestamp.
+    #[inline]
+    pub(super) fn await_causes(
+        &mut self,
+        (slot, offset): (PartitionSlot, Offset),
+        index: LaneIndex,
+        timestamp: impl FnOnce(&Self) -> Option<i64>,
+    ) {
+        self.awaiting_causes.insert((slot, offset), index);
+        if self.routes[self.partitions[slot.index()].route.index()].has_causal_merge() {
+            let timestamp = timestamp(self);
+            if let Some(held) = self.partitions[slot.index()].held_mut() {
+                held.insert(offset, timestamp);
+            }
+        }
     }
 
     /// Releases the records that the gate has unblocked.
@@ -84,6 +111,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             held.release(offset);
         }
         if self.lanes.get_mut(index).release_from_gate(offset) {
+            self.give_up_if_requested(index, now);
             self.queue_lane(index, now);
         } else {
             self.lane_queue().record_waiting(slot, offset, index);

@@ -85,7 +85,9 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[inline]
     pub(super) fn apply_success(&mut self, success: Sending<P>, now: Timestamp) {
         let (at, has_outputs) = (success.at, success.bytes > 0);
-        if self.must_rerun(&at, Ending::Success { has_outputs }) {
+        if self.must_rerun(&at, Ending::Success { has_outputs })
+            || self.has_lost_cause(&at, &success.payload)
+        {
             self.discard_success(success, now);
         } else if self.is_transactional() {
             self.stage_success(success);

@@ -41,6 +41,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return self.dispatcher().continue_lane(route, index, now);
         }
         self.dispatcher().reopen_lane(route, index);
+        self.readmit_returned(index);
         self.give_up_if_requested(index, now);
         self.end_superseded_hold(index, usize::MAX, now);
         self.queue_lane(index, now);

@@ -7,9 +7,10 @@ use keyway_rider::Update;
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Carried, CommitAnswer, DeadLetter, Gate, Mutant, PartitionAnswer, PartitionSlot, Sending,
-    Speed, Staged, TaskRef, Timestamp, TransactionEnd, Verdict, mutated,
+    Action, Carried, CommitAnswer, DeadLetter, Gate, Mutant, PartitionAnswer, PartitionSlot,
+    Sending, Speed, Staged, TaskRef, Timestamp, TransactionEnd, Verdict, mutated,
 };
+use crate::parts::staged_records::Skipped;
 use crate::state::partition::Phase;
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -18,7 +19,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.commit_config.transactional
     }
 
-    /// Stages a success. It keeps its payload if its own writes, or earlier ones of its lane, can be rejected.
+    /// Stages a success. It keeps its payload if its own writes, or earlier ones of its lane or its causes, can be rejected.
     #[inline]
     pub(super) fn stage_success(&mut self, success: Sending<P>) {
         let Sending {
@@ -32,13 +33,50 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.staging.has_writes_of(self.lanes.get(at.lane).id)
                 && !mutated(Mutant::SuccessPassesWrite)
         };
-        let carried = if bytes > 0 || follows_write() {
+        let carried = if bytes > 0 || self.may_follow_rollback() || follows_write() {
             Carried::Outputs(payload)
         } else {
             Carried::Nothing
         };
         self.outputs.add(bytes);
         self.stage(at, carried, update, bytes);
+    }
+
+    /// Emits the action for a record that the core skips, before that is staged. While a cause of it can be rolled back, it keeps
+    /// its payload instead, and the action waits for its commit.
+    pub(super) fn emit_skipped(&mut self, at: TaskRef, payload: P) {
+        if self.may_follow_rollback() {
+            let (records, owes_action) =
+                (&mut self.partitions[at.slot.index()].staged_records, true);
+            records.keep_skipped(
+                at.offset,
+                Skipped {
+                    payload,
+                    owes_action,
+                },
+            );
+        } else {
+            self.actions.push_back(Action::Skipped(at, payload));
+        }
+    }
+
+    /// Applies a handler's skip that has kept its payload.
+    pub(super) fn apply_staged_skip(&mut self, at: TaskRef, payload: P, now: Timestamp) {
+        if self.has_lost_cause(&at, &payload) {
+            return self.rerun(at, payload, now);
+        }
+        if self.may_follow_rollback() && !self.must_rerun(&at, Ending::Skip) {
+            let (records, owes_action) =
+                (&mut self.partitions[at.slot.index()].staged_records, false);
+            records.keep_skipped(
+                at.offset,
+                Skipped {
+                    payload,
+                    owes_action,
+                },
+            );
+        }
+        self.apply_handler_result(at, Verdict::Skipped, None, None, now);
     }
 
     /// Stages a dead letter, to be written with a transaction.
@@ -110,8 +148,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         if self.commit_in_flight() != Some(finished.plan) {
             return;
         }
+        let has_rejections = staged.iter().flatten().any(|staged| staged.refused);
         for (response, staged) in finished.partitions.iter().zip(staged) {
             self.finish_staged(response, staged, now);
+        }
+        if has_rejections {
+            self.roll_back_where(|staged| staged.refused, now);
         }
         let mut answers = finished.partitions.iter().map(|part| part.answer);
         if self.staging.hit_size_limit() && answers.any(|response| response == CommitAnswer::Stored)
@@ -177,21 +219,25 @@ impl<P, G: Gate<P>> Core<P, G> {
                     .commit(staged.lane, staged.at.offset);
                 match staged.carried {
                     Carried::Outputs(_) if staged.has_writes() => self.stats.count_sent(&staged.at),
-                    Carried::Nothing | Carried::Outputs(_) => {}
+                    Carried::Outputs(_) => {}
+                    Carried::Nothing => {
+                        let records = &mut self.partitions[response.slot.index()].staged_records;
+                        let skipped = records.take_skipped(staged.at.offset);
+                        if let Some(skipped) = skipped.filter(|skipped| skipped.owes_action) {
+                            self.actions
+                                .push_back(Action::Skipped(staged.at, skipped.payload));
+                        }
+                    }
                     Carried::Letter { .. } => self.stats.count_dead_letter(&staged.at),
                 }
             }
             let completed: Vec<_> = staged.iter().map(|staged| staged.at).collect();
             self.release_completed(&completed, now);
+            self.end_doubts(response.slot, &completed);
             return;
         }
         // Aborted records go before those staged since, so that each lane keeps its order.
-        let (refused, aborted): (Vec<_>, Vec<_>) =
-            staged.drain(..).partition(|staged| staged.refused);
-        partition.staged_records.prepend(aborted);
-        if !refused.is_empty() {
-            self.roll_back(response.slot, refused, now);
-        }
+        partition.staged_records.prepend(std::mem::take(staged));
     }
 
     /// Rolls back staged records that don't fit into the hole map, once they use up the output capacity. The freed
@@ -200,17 +246,37 @@ impl<P, G: Gate<P>> Core<P, G> {
         if self.outputs.are_within_limit() {
             return;
         }
-        for index in 0..self.partitions.len() {
-            let slot = PartitionSlot(index as u32);
-            if self.partitions[index].committed.covers_all_staged() {
-                continue;
+        let mut slots = BTreeSet::new();
+        for (slot, partition) in (0..).map(PartitionSlot).zip(&mut self.partitions) {
+            if !partition.committed.covers_all_staged()
+                && partition
+                    .staged_records
+                    .iter()
+                    .any(|staged| staged.bytes > 0)
+            {
+                partition.overflow.record_rollback();
+                slots.insert(slot);
             }
-            let stage = &mut self.partitions[index].staged_records;
-            let back = stage.take_where(|staged| staged.bytes > 0);
+        }
+        self.roll_back_where(
+            |staged| staged.bytes > 0 && slots.contains(&staged.at.slot),
+            now,
+        );
+    }
+
+    /// Rolls back the staged records for which `is_taken` is true. With causal delivery, their effects go with them.
+    fn roll_back_where(&mut self, is_taken: impl Fn(&Staged<P>) -> bool, now: Timestamp) {
+        let taken = if self.gate.keeps_cut() {
+            self.take_with_effects(is_taken, now)
+        } else {
+            let partitions = self.partitions.iter_mut();
+            let taken = partitions.map(|partition| partition.staged_records.take_where(&is_taken));
+            (0..).map(PartitionSlot).zip(taken).collect()
+        };
+        for (slot, back) in taken {
             if !back.is_empty() {
-                self.partitions[index].overflow.record_rollback();
+                self.roll_back(slot, back, now);
             }
-            self.roll_back(slot, back, now);
         }
     }
 
@@ -225,14 +291,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         for staged in &discarded.staged {
             self.staging_handler().remove_staged(staged);
         }
-        let partition = &mut self.partitions[slot.index()];
-        let tracked = back
-            .iter()
-            .filter(|staged| !partition.deferred.owns(staged.lane, staged.at.offset));
-        partition
-            .tracker
-            .reopen(tracked.map(|staged| staged.at.offset));
-        self.report_base_to_gate(slot);
+        self.reopen_offsets(slot, &back);
         self.measure_map(slot, now);
         let mut lanes = BTreeSet::new();
         for staged in back {
@@ -248,6 +307,18 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.refund_starts(discarded.starts, now);
         self.commits.mark_changed();
+    }
+
+    /// Makes these records of a partition incomplete again in its tracker.
+    pub(super) fn reopen_offsets(&mut self, slot: PartitionSlot, back: &[Staged<P>]) {
+        let partition = &mut self.partitions[slot.index()];
+        let tracked = back
+            .iter()
+            .filter(|staged| !partition.deferred.owns(staged.lane, staged.at.offset));
+        partition
+            .tracker
+            .reopen(tracked.map(|staged| staged.at.offset));
+        self.report_base_to_gate(slot);
     }
 
     /// Ends the hold of a later record, which would keep this one from running again. A backoff stays, since an early call
@@ -282,10 +353,6 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     fn roll_back_one(&mut self, staged: Staged<P>, now: Timestamp) {
         self.staging_handler().remove_staged(&staged);
-        if self.gate.keeps_cut() {
-            let record = (staged.at.slot, staged.at.offset);
-            self.staging.record_rollback(record, staged.order);
-        }
         let slot = staged.at.slot;
         let index = self.lanes.get_or_insert(staged.lane, slot);
         self.lane_queue().unqueue(index);
@@ -296,8 +363,16 @@ impl<P, G: Gate<P>> Core<P, G> {
             ..staged.at
         };
         match staged.carried {
-            // Not reached: a record without outputs can't be rejected.
-            Carried::Nothing => self.complete_or_stage(at, staged.update, now),
+            Carried::Nothing => {
+                match self.partitions[slot.index()]
+                    .staged_records
+                    .take_skipped(at.offset)
+                {
+                    Some(skipped) => self.rerun(at, skipped.payload, now),
+                    // Not reached: a record without a payload is never rolled back.
+                    None => self.complete_or_stage(at, staged.update, now),
+                }
+            }
             Carried::Outputs(payload) if staged.refused => {
                 self.stats.counters.sends_failed += 1;
                 let verdict = Verdict::failed(payload, None);
@@ -306,7 +381,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             Carried::Outputs(payload) => {
                 self.discard_success(Sending::new(at, payload, staged.update, staged.bytes), now);
             }
-            Carried::Letter { payload, .. } if self.must_rerun(&at, Ending::Failure) => {
+            Carried::Letter { payload, .. }
+                if !staged.refused || self.must_rerun(&at, Ending::Failure) =>
+            {
                 self.rerun(at, payload, now);
             }
             Carried::Letter { payload, tries } => {

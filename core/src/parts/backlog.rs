@@ -135,6 +135,11 @@ impl<P> Backlog<P> {
     }
 
     /// Returns the records, the oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Task<P>> {
+        self.records.iter().map(|(_, task)| task)
+    }
+
+    /// Like [`Self::iter`].
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Task<P>> {
         self.records.iter_mut().map(|(_, task)| task)
     }

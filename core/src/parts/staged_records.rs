@@ -10,11 +10,27 @@ use crate::parts::commits::map_budget::HoleMapBudget;
 
 /// The records of one partition that are finished but neither complete nor in the transaction in flight.
 #[derive(Debug)]
-pub(crate) struct StagedRecords<P>(Vec<Staged<P>>);
+pub(crate) struct StagedRecords<P> {
+    records: Vec<Staged<P>>,
+    /// The payloads of skipped records that may have to run again, until their commit. They are no part of a transaction,
+    /// whose hooks would take them for successes.
+    skipped: BTreeMap<Offset, Skipped<P>>,
+}
+
+/// A skipped record that keeps its payload.
+#[derive(Debug)]
+pub(crate) struct Skipped<P> {
+    pub(crate) payload: P,
+    /// True if the core has skipped it, and owes an [`Action::Skipped`](crate::Action::Skipped). False if its handler has.
+    pub(crate) owes_action: bool,
+}
 
 impl<P> Default for StagedRecords<P> {
     fn default() -> Self {
-        Self(Vec::new())
+        Self {
+            records: Vec::new(),
+            skipped: BTreeMap::new(),
+        }
     }
 }
 
@@ -31,32 +47,47 @@ pub(crate) struct StagedSelection<P> {
 
 impl<P> StagedRecords<P> {
     pub(crate) fn push(&mut self, staged: Staged<P>) {
-        self.0.push(staged);
+        self.records.push(staged);
+    }
+
+    pub(crate) fn keep_skipped(&mut self, offset: Offset, skipped: Skipped<P>) {
+        self.skipped.insert(offset, skipped);
+    }
+
+    /// Returns the payload of a skipped record, if it was kept.
+    #[inline]
+    pub(crate) fn skipped(&self, offset: Offset) -> Option<&P> {
+        self.skipped.get(&offset).map(|skipped| &skipped.payload)
+    }
+
+    #[inline]
+    pub(crate) fn take_skipped(&mut self, offset: Offset) -> Option<Skipped<P>> {
+        self.skipped.remove(&offset)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.records.len()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Staged<P>> + Clone {
-        self.0.iter()
+        self.records.iter()
     }
 
     pub(crate) fn take_all(&mut self) -> Vec<Staged<P>> {
-        std::mem::take(&mut self.0)
+        std::mem::take(&mut self.records)
     }
 
     /// Removes and returns the records for which `is_taken` returns true.
     pub(crate) fn take_where(&mut self, is_taken: impl Fn(&Staged<P>) -> bool) -> Vec<Staged<P>> {
         let (taken, stays) = self.take_all().into_iter().partition(is_taken);
-        self.0 = stays;
+        self.records = stays;
         taken
     }
 
     /// Puts records back in front of those that were staged since.
     pub(crate) fn prepend(&mut self, mut staged: Vec<Staged<P>>) {
-        staged.append(&mut self.0);
-        self.0 = staged;
+        staged.append(&mut self.records);
+        self.records = staged;
     }
 
     /// Removes the records that a transaction can include: all that were staged before `bound`, or as many of the
@@ -70,7 +101,7 @@ impl<P> StagedRecords<P> {
         budget: &HoleMapBudget,
         bound: StageOrder,
     ) -> Option<StagedSelection<P>> {
-        let progress = self.progress_covering(finished, self.0.len());
+        let progress = self.progress_covering(finished, self.records.len());
         if (bound == StageOrder::END && budget.fits(&progress)) || mutated(Mutant::CoverWithoutRoom)
         {
             return Some(StagedSelection {
@@ -82,8 +113,8 @@ impl<P> StagedRecords<P> {
         let max = self.count_fitting(finished, budget, bound)?;
         Some(StagedSelection {
             progress: self.progress_covering(finished, max),
-            staged: self.0.drain(..max).collect(),
-            includes_all_staged: self.0.is_empty(),
+            staged: self.records.drain(..max).collect(),
+            includes_all_staged: self.records.is_empty(),
         })
     }
 
@@ -97,7 +128,7 @@ impl<P> StagedRecords<P> {
         budget.fits(&progress).then(|| StagedSelection {
             progress,
             staged: Vec::new(),
-            includes_all_staged: self.0.is_empty(),
+            includes_all_staged: self.records.is_empty(),
         })
     }
 
@@ -110,9 +141,9 @@ impl<P> StagedRecords<P> {
         budget: &HoleMapBudget,
         bound: StageOrder,
     ) -> Option<usize> {
-        self.0
+        self.records
             .sort_by_key(|staged| (staged.order >= bound, staged.at.offset));
-        let all = self.0.partition_point(|staged| staged.order < bound);
+        let all = self.records.partition_point(|staged| staged.order < bound);
         if budget.fits(&self.progress_covering(finished, all)) {
             return Some(all);
         }
@@ -136,7 +167,7 @@ impl<P> StagedRecords<P> {
         bound: StageOrder,
     ) -> Option<StageOrder> {
         let max = self.count_fitting(finished, budget, bound).unwrap_or(0);
-        let left = self.0[max..].iter().map(|staged| staged.order);
+        let left = self.records[max..].iter().map(|staged| staged.order);
         left.filter(|order| *order < bound).min()
     }
 
@@ -148,9 +179,10 @@ impl<P> StagedRecords<P> {
         budget: &HoleMapBudget,
     ) -> Option<usize> {
         let [last_commit, all] =
-            [0, self.0.len()].map(|covered| self.progress_covering(finished, covered));
+            [0, self.records.len()].map(|covered| self.progress_covering(finished, covered));
         let waits_in_vain = last_commit.committed() < all.committed() || !budget.fits(&last_commit);
-        (!self.0.is_empty() && waits_in_vain && !budget.fits(&all)).then(|| budget.chars(&all))
+        (!self.records.is_empty() && waits_in_vain && !budget.fits(&all))
+            .then(|| budget.chars(&all))
     }
 
     /// Returns the progress in which only the first `covered` staged records are complete.
@@ -159,10 +191,10 @@ impl<P> StagedRecords<P> {
         (tracker, deferred): FinishedRecords<'_>,
         covered: usize,
     ) -> Progress {
-        let rest = self.0[covered..]
+        let rest = self.records[covered..]
             .iter()
             .map(|staged| (staged.lane, staged.at.offset));
-        let map = if covered == self.0.len() {
+        let map = if covered == self.records.len() {
             tracker.snapshot()
         } else {
             let mut tracker = tracker.clone();
@@ -176,7 +208,7 @@ impl<P> StagedRecords<P> {
     }
 
     /// Adds to `back` the staged records that must be rolled back along with it, and sorts `back` by offset. The added
-    /// records are the later ones of the same lanes that have succeeded or, if lanes are chained, have a dead letter.
+    /// records are the later ones of the same lanes that [rerun](reruns_with_lane).
     pub(crate) fn add_dependents(&mut self, back: &mut Vec<Staged<P>>, chains_lanes: bool) {
         let mut lowest_offset: BTreeMap<LaneId, Offset> = BTreeMap::new();
         for staged in &*back {
@@ -185,15 +217,20 @@ impl<P> StagedRecords<P> {
         }
         back.extend(self.take_where(|staged| {
             let first = lowest_offset.get(&staged.lane);
-            let runs_again = match staged.carried {
-                Carried::Nothing => false,
-                Carried::Outputs(_) => true,
-                Carried::Letter { .. } => chains_lanes,
-            };
-            runs_again
+            reruns_with_lane(staged, chains_lanes)
                 && first.is_some_and(|first| staged.at.offset > *first)
                 && !mutated(Mutant::LaterOutputsStay)
         }));
         back.sort_by_key(|staged| staged.at.offset);
+    }
+}
+
+/// Returns true if the record is rolled back with an earlier one of its lane: if it has succeeded or, if lanes are chained, has
+/// a dead letter.
+pub(crate) fn reruns_with_lane<P>(staged: &Staged<P>, chains_lanes: bool) -> bool {
+    match staged.carried {
+        Carried::Nothing => false,
+        Carried::Outputs(_) => true,
+        Carried::Letter { .. } => chains_lanes,
     }
 }

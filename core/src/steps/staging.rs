@@ -47,14 +47,15 @@ impl<P> StagingHandler<'_, P> {
         update: Option<Update>,
         bytes: u32,
     ) {
-        if matches!(carried, Carried::Nothing) {
+        let staged_records = &self.partitions[at.slot.index()].staged_records;
+        if matches!(carried, Carried::Nothing) && staged_records.skipped(at.offset).is_none() {
             let freed = at.bytes.saturating_sub(STAGED_ENTRY_BYTES);
             at.bytes -= freed;
             let own = &mut self.partitions[at.slot.index()].buffered;
             self.buffers.shrink(own, freed);
         }
 
-        let order = self.staging.add_staged((at.slot, at.offset), at.bytes);
+        let order = self.staging.add_staged(at.bytes);
         let staged = Staged {
             at,
             carried,
@@ -86,7 +87,7 @@ impl<P> StagingHandler<'_, P> {
 
     /// Drops the partition's staged records, which its next owner will process again.
     pub(crate) fn drop_staged(&mut self, slot: PartitionSlot) {
-        self.staging.forget_rollbacks_of(slot);
+        self.staging.rollbacks.forget(slot);
         for staged in self.partitions[slot.index()].staged_records.take_all() {
             self.remove_staged(&staged);
             self.buffers.release_stale(staged.at.bytes);

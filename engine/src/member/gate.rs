@@ -42,6 +42,9 @@ pub(crate) struct HoldEvent {
 
 impl HoldEvents {
     fn record_held(&mut self, slot: PartitionSlot, offset: Offset, key: Option<&[u8]>) {
+        if self.held_keys.contains_key(&(slot, offset)) {
+            return;
+        }
         let key = key.map(<[u8]>::to_vec);
         self.held_keys.insert((slot, offset), key.clone());
         self.pending_events.push(HoldEvent {
@@ -126,6 +129,34 @@ impl Gate<Message> for EngineGate {
                 admission
             }
         }
+    }
+
+    fn would_hold(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &Message,
+        is_complete: IsComplete<'_>,
+    ) -> bool {
+        self.as_causal_mut()
+            .is_some_and(|gate| gate.would_hold(slot, offset, payload, is_complete))
+    }
+
+    fn readmit(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &Message,
+        is_complete: IsComplete<'_>,
+    ) -> Admission {
+        let Self::Causal(gate, events) = self else {
+            return Admission::Ready;
+        };
+        let admission = gate.readmit(slot, offset, payload, is_complete);
+        if let (Admission::Held, Some(events)) = (admission, events) {
+            events.record_held(slot, offset, payload.key());
+        }
+        admission
     }
 
     #[inline]

@@ -266,6 +266,7 @@ impl AttemptResult {
                 outputs_verdict(payload, &outputs, Some(update), route)
             }
             Outcome::Skip if is_pipelined => rerunnable_verdict(payload.with_skip(), None),
+            Outcome::Skip if shared.stages_outputs() => Verdict::StagedSkip { payload },
             Outcome::Skip => Verdict::Skipped,
             // The record already counts against the buffers. Any size above zero makes the core send it.
             Outcome::Streamed => Verdict::Staged {

@@ -266,7 +266,7 @@ pub(super) fn describe_result(finished: &TaskResult<Message>) -> String {
     let offset = finished.at.offset.get();
     match &finished.verdict {
         Verdict::Done | Verdict::DoneWith(_) => format!("{offset} done"),
-        Verdict::Skipped => format!("{offset} skipped"),
+        Verdict::Skipped | Verdict::StagedSkip { .. } => format!("{offset} skipped"),
         Verdict::Failed {
             after: Some(after),
             cause: FailureCause::Pushback(Pushback::Unavailable),

@@ -13,6 +13,7 @@ mod cancellation;
 mod causal;
 mod causal_lineage;
 mod causal_partitioners;
+mod causal_rejections;
 mod causal_scope;
 mod causal_shards;
 mod causal_status;

@@ -8,6 +8,7 @@ mod frontier;
 // check: consumer-protocol
 mod many_topics;
 mod order;
+mod rejections;
 // check: consumer-protocol
 mod topic_changes;
 

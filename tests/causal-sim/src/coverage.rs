@@ -45,6 +45,8 @@ keyway_sim::events! {
     LineageOmitted: "a lineage had too many records to be written",
     SentInTransaction: "an output was written in a transaction",
     RolledBack: "a staged record was rolled back",
+    RejectedAgain: "the output of a retry was rejected too",
+    RejectedInSlowStart: "an output was rejected while transactions had a size limit",
     CauseShed: "an effect was committed whose cause was in an omitted map",
     StartedLatest: "a group started at the end of a non-empty log",
 }

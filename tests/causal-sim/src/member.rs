@@ -23,10 +23,8 @@ pub(crate) struct Assignment {
     pub(crate) map: HoleMap,
     /// Records that are finished under this assignment, with their outputs acknowledged.
     pub(crate) done: BTreeSet<i64>,
-    /// The step at which each record arrived.
-    pub(crate) arrived_at: BTreeMap<i64, usize>,
-    /// The step at which each record was last rolled back.
-    pub(crate) rolled_back_at: BTreeMap<i64, usize>,
+    /// The step at which an output of each record was first rejected.
+    pub(crate) rejected_at: BTreeMap<i64, usize>,
     /// The partition's complete records: those covered by the restored commit, and those completed since.
     pub(crate) complete: BitSet,
 }
@@ -56,6 +54,8 @@ pub(crate) struct Slot {
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) route: RouteId,
+    /// The step at which the core dispatched the records.
+    pub(crate) dispatched_at: usize,
     pub(crate) queue: VecDeque<Task<Payload>>,
     pub(crate) running: Option<Task<Payload>>,
 }

@@ -128,11 +128,24 @@ impl Scenario {
             self.rates.omit_map = rng.pick(&[0, 300]);
         }
         if rng.chance(500) {
-            self.core.commit.transactional = true;
-            // A transaction never omits a map, and its outcome is always resolved.
-            (self.rates.omit_map, self.rates.response_lost) = (0, 0);
-            // The engine would stop at its first send.
-            (self.weights.lose_shard, self.weights.malformed) = (0, 0);
+            self.add_transactions(rng);
+        }
+    }
+
+    /// Turns transactions on. In most runs a few outputs fill their buffer, and transactions begin with a slow start.
+    pub(crate) fn add_transactions(&mut self, rng: &mut Rng) {
+        self.core.commit.transactional = true;
+        // A transaction never omits a map, and its outcome is always resolved.
+        (self.rates.omit_map, self.rates.response_lost) = (0, 0);
+        // The engine would stop at its first send.
+        (self.weights.lose_shard, self.weights.malformed) = (0, 0);
+        self.core.buffers.output_bytes = rng.pick(&[2, 4, 1 << 20]);
+        self.core.first_transaction_bytes = rng.pick(&[None, Some(1), Some(1)]);
+        if rng.chance(600) {
+            // Many outputs are rejected, later ones fill the buffer before the retry, and no new assignment ends a stall.
+            (self.rates.outputs, self.rates.send_fails) = (800, 100);
+            self.core.routes[0].retry = RetryPolicy::fixed(Duration::from_millis(2));
+            (self.weights.crash, self.weights.evict, self.weights.revoke) = (0, 0, 0);
         }
     }
 }

@@ -67,6 +67,8 @@ impl World {
         let mut scenario = Scenario::draw(&mut rng);
         if seed % 2 == 1 {
             scenario.add_lineages(&mut rng);
+        } else if seed % 8 == 6 {
+            scenario.add_transactions(&mut rng);
         }
         let broker = Broker::new(&scenario);
         let consumed_partitions = broker.consumed_partitions;

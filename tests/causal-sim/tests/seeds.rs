@@ -34,6 +34,8 @@ const MIN_COUNTS: &[(Event, u64)] = &[
     (Event::LineageOmitted, 40),
     (Event::SentInTransaction, 600),
     (Event::RolledBack, 40),
+    (Event::RejectedAgain, 20),
+    (Event::RejectedInSlowStart, 40),
     (Event::CauseShed, 1),
 ];
 

@@ -1,13 +1,13 @@
 //! Staging state shared by all partitions: the order and totals of staged records, and the size limit of the next
 //! transaction.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
 
 use foldhash::fast::FixedState;
-use keyway_offsets::Offset;
 
-use crate::base::{LaneId, PartitionSlot, StageOrder};
+use super::rollbacks::Rollbacks;
+use crate::base::{LaneId, StageOrder};
 
 /// Totals of the records that are staged or in the transaction in flight, and the size limit of the next transaction.
 #[derive(Debug, Default)]
@@ -18,9 +18,7 @@ pub(crate) struct Staging {
     bytes: usize,
     /// For each lane, the number of records with outputs or a dead letter. The lane table forgets a lane whose records are all staged.
     writes: HashMap<LaneId, u32, FixedState>,
-    /// Staged records that were rolled back because the broker rejected their writes. Records staged later may depend
-    /// on them causally.
-    rolled_back: BTreeMap<(PartitionSlot, Offset), StageOrder>,
+    pub(crate) rollbacks: Rollbacks,
     /// The max bytes that one transaction may write; set during slow start, and after a slow transaction.
     max_bytes: Option<usize>,
     /// True from the beginning of slow start until a transaction takes too long.
@@ -33,14 +31,12 @@ pub(crate) struct Staging {
 }
 
 impl Staging {
-    /// Counts a newly staged record and returns its sequence number. A rolled-back record keeps its original one.
-    pub(crate) fn add_staged(&mut self, record: (PartitionSlot, Offset), bytes: u32) -> StageOrder {
+    /// Counts a newly staged record and returns its sequence number.
+    pub(crate) fn add_staged(&mut self, bytes: u32) -> StageOrder {
         self.records += 1;
         self.bytes += bytes as usize;
-        self.rolled_back.remove(&record).unwrap_or_else(|| {
-            self.last_sequence += 1;
-            StageOrder(self.last_sequence)
-        })
+        self.last_sequence += 1;
+        StageOrder(self.last_sequence)
     }
 
     #[inline]
@@ -56,6 +52,12 @@ impl Staging {
                 writes.remove();
             }
         }
+    }
+
+    /// Returns true if any record has outputs or a dead letter that are not committed.
+    #[inline]
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.writes.is_empty()
     }
 
     #[inline]
@@ -75,37 +77,6 @@ impl Staging {
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
-    }
-
-    /// Remembers the sequence number of a rolled-back record until it is staged again.
-    pub(crate) fn record_rollback(&mut self, record: (PartitionSlot, Offset), order: StageOrder) {
-        self.rolled_back.insert(record, order);
-    }
-
-    pub(crate) fn is_rolled_back(&self, record: (PartitionSlot, Offset)) -> bool {
-        self.rolled_back.contains_key(&record)
-    }
-
-    /// Returns the lowest sequence number among the rolled-back records.
-    pub(crate) fn first_rolled_back(&self) -> Option<StageOrder> {
-        self.rolled_back.values().min().copied()
-    }
-
-    /// Returns true if any record was rolled back and is not staged again.
-    pub(crate) fn has_rollbacks(&self) -> bool {
-        !self.rolled_back.is_empty()
-    }
-
-    /// Returns true if the partition has rolled-back records that are not staged again. Records staged after them must
-    /// not be committed without them.
-    pub(crate) fn has_rollback_of(&self, slot: PartitionSlot) -> bool {
-        let of_slot = (slot, Offset::ZERO)..=(slot, Offset::MAX);
-        self.rolled_back.range(of_slot).next().is_some()
-    }
-
-    /// Forgets the rolled-back records of a partition whose assignment has ended.
-    pub(crate) fn forget_rollbacks_of(&mut self, slot: PartitionSlot) {
-        self.rolled_back.retain(|(other, _), _| *other != slot);
     }
 
     /// Limits the next transaction to half of `written`, the bytes of one that was too slow.

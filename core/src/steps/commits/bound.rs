@@ -17,11 +17,9 @@ pub(crate) struct TransactionBound<'a, P, G> {
 
 impl<P, G: Gate<P>> TransactionBound<'_, P, G> {
     /// Returns the staging sequence number up to which a transaction contains no record without its causes. The
-    /// transaction ends before the first record that does not fit into its hole map, and before the first record that
-    /// was rolled back and not staged again.
+    /// transaction ends before the first record that does not fit into its hole map.
     pub(crate) fn causal_bound(&mut self, size_bound: StageOrder) -> StageOrder {
-        let rolled_back = self.staging.first_rolled_back();
-        let mut bound = rolled_back.map_or(size_bound, |rolled_back| size_bound.min(rolled_back));
+        let mut bound = size_bound;
         loop {
             let mut first_excluded = bound;
             for (index, partition) in self.partitions.iter_mut().enumerate() {

@@ -153,16 +153,6 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             partitions.push(self.plan_partition(slot, progress, &own, rider_only, now));
             staged.push(own);
         }
-        if stays_staged && self.staging.has_rollbacks() && staged.iter().all(Vec::is_empty) {
-            // All staged records wait behind a rolled-back record. Without a backoff, a revoke or shutdown would repeat
-            // this empty transaction in a busy loop.
-            let retry_at = now.after(self.config.backoff);
-            for part in &partitions {
-                self.partitions[part.slot.index()]
-                    .committed
-                    .wait_until(retry_at);
-            }
-        }
         self.commits.set_has_changes(left_dirty);
         // Records left staged only because of the size limit go with a later transaction and need no rollback.
         let is_blocked_by_map =

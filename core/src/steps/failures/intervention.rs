@@ -72,6 +72,10 @@ impl<P> FailureHandler<'_, P> {
     pub(crate) fn apply_give_up(&mut self, index: LaneIndex) -> Option<Task<P>> {
         let lane = self.lanes.get_mut(index);
         let mut attempts = None;
+        // The request stays pending while the gate holds the record, which must not be committed before its causes.
+        if lane.waiting.front()?.awaits == Awaits::Causes {
+            return None;
+        }
         if let (false, 0, Some(offset)) = (lane.failures.is_empty(), lane.pipelined(), lane.front())
         {
             lane.update_failure(offset, |failure| {

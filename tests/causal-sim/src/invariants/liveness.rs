@@ -51,12 +51,6 @@ pub(crate) fn pick_poison(world: &mut World) -> Option<usize> {
 /// record, or if it comes later in the same partition, where the buffers may be full. Headers cover everything that
 /// their sender has seen, so without lineages more records wait than really depend on the poison record.
 pub(crate) fn only_poison_dependents_remain(world: &World) -> bool {
-    if world
-        .poison
-        .is_some_and(|poison| may_be_rolled_back(world, poison))
-    {
-        return true;
-    }
     let mut incomplete: Vec<usize> = incomplete(world).collect();
     let mut waited_for: Vec<usize> = world.poison.into_iter().collect();
     while let Some(blocker) = waited_for.pop() {
@@ -67,21 +61,6 @@ pub(crate) fn only_poison_dependents_remain(world: &World) -> bool {
         incomplete = rest;
     }
     incomplete.is_empty()
-}
-
-/// Returns true if the record, or an earlier one of its lane, was rolled back under its current assignment. Until such a
-/// record is staged again, its member commits nothing that was staged after it.
-fn may_be_rolled_back(world: &World, record: usize) -> bool {
-    let at = &world.records[record];
-    let log = &world.broker.channels[at.chan];
-    let is_in_lane = |offset: &i64| matches!(log.entry(*offset), Some(Entry::Record(other)) if world.records[other].lane == at.lane);
-    let assignments = world
-        .members
-        .iter()
-        .filter_map(|member| member.slots[at.chan].assignment.as_ref());
-    assignments
-        .flat_map(|it| it.rolled_back_at.range(..=at.offset))
-        .any(|(offset, _)| is_in_lane(offset))
 }
 
 fn waits_for_blocker(world: &World, record: usize, blocker: usize) -> bool {

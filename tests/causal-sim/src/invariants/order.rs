@@ -1,14 +1,19 @@
 //! A record starts only when all its true causes in the group's scope are complete, under the current assignment or
 //! in the group's commits. A record with an undecodable header does not start.
 //!
-//! A rollback does not recall the records that had already arrived: the cut keeps them from being committed first. Nor
-//! does a commit that omits its map.
+//! A cause whose output was rejected is complete only once it is committed. A rejection does not stop the records that
+//! were already dispatched: the cut checks that they are not committed first. Nor does a commit that omits its map.
 
 use super::{Check, ensure};
 use crate::coverage::Event;
 use crate::world::World;
 
-pub(crate) fn check_start(world: &mut World, m: usize, record: usize) -> Check {
+pub(crate) fn check_start(
+    world: &mut World,
+    m: usize,
+    record: usize,
+    dispatched_at: usize,
+) -> Check {
     let this_record = &world.records[record];
     let chan = &world.broker.channels[this_record.chan];
     let record_id = (
@@ -28,8 +33,6 @@ pub(crate) fn check_start(world: &mut World, m: usize, record: usize) -> Check {
         },
     )?;
     let (mut local, mut is_before_cause) = (0, false);
-    let own = world.members[m].slots[this_record.chan].assignment.as_ref();
-    let arrived_at = own.and_then(|own| own.arrived_at.get(&this_record.offset));
     let mut is_before_stamp = false;
     for cause in this_record.causes.seen.iter() {
         if !world.is_consumed(cause)
@@ -45,10 +48,11 @@ pub(crate) fn check_start(world: &mut World, m: usize, record: usize) -> Check {
         }
         let at = &world.records[cause];
         let assignment = world.members[m].slots[at.chan].assignment.as_ref();
-        let is_done = assignment.is_some_and(|assignment| {
-            let rolled_back_at = assignment.rolled_back_at.get(&at.offset);
-            assignment.is_done(at.offset) || rolled_back_at > arrived_at
-        });
+        let is_done =
+            assignment.is_some_and(|assignment| match assignment.rejected_at.get(&at.offset) {
+                Some(rejected_at) => dispatched_at < *rejected_at,
+                None => assignment.is_done(at.offset),
+            });
         if !this_record.causes.ancestors.contains(cause) {
             is_before_stamp |= !is_done;
             continue;

@@ -17,6 +17,7 @@ pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
                 let (Work::Records(tasks) | Work::Batch(tasks)) = work;
                 world.members[m].runs.push(Run {
                     route,
+                    dispatched_at: world.steps,
                     queue: tasks.into(),
                     running: None,
                 });

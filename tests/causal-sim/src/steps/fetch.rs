@@ -66,9 +66,6 @@ pub(super) fn deliver(world: &mut World, m: usize, p: usize) -> Check {
     for number in &numbers[..received] {
         let record = &world.records[*number];
         member.dependencies.add_all(&record.causes.seen);
-        if let Some(assignment) = member.current(slot, epoch) {
-            assignment.arrived_at.insert(record.offset, world.steps);
-        }
         if record.is_malformed {
             world.coverage.hit(Event::Malformed);
         }

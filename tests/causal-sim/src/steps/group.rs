@@ -142,8 +142,7 @@ fn restore(world: &mut World, m: usize, p: usize) {
         start: start.get(),
         map: map.unwrap_or_else(|| HoleMap::caught_up(start)),
         done: std::collections::BTreeSet::new(),
-        arrived_at: std::collections::BTreeMap::new(),
-        rolled_back_at: std::collections::BTreeMap::new(),
+        rejected_at: std::collections::BTreeMap::new(),
         complete: complete.unwrap_or_default(),
     });
     state.position = start.get();

@@ -17,7 +17,7 @@ pub(super) fn begin(
     staged: Vec<Vec<Staged<Payload>>>,
 ) -> Result<Transaction, Violation> {
     let mut outputs = Vec::new();
-    for staged in staged.iter().flatten() {
+    for staged in staged.iter().flatten().filter(|it| it.has_writes()) {
         if let Carried::Outputs(input) = &staged.carried {
             lost::may_send(world, m)?;
             outputs.extend(prepare(world, m, input)?);
@@ -35,9 +35,7 @@ pub(super) fn reject_output(world: &mut World, m: usize) -> bool {
         return false;
     };
     let staged = transaction.staged.iter_mut().flatten();
-    let mut writers: Vec<_> = staged
-        .filter(|staged| matches!(staged.carried, Carried::Outputs(_)))
-        .collect();
+    let mut writers: Vec<_> = staged.filter(|staged| staged.has_writes()).collect();
     if !writers.is_empty() {
         let index = world.rng.below(writers.len());
         writers[index].refused = true;
@@ -60,16 +58,21 @@ pub(super) fn store(world: &mut World, m: usize) {
     }
 }
 
-/// Tells the oracle about the records of an ended transaction that run again.
+/// Reports the rejected records of an ended transaction to the oracle.
 pub(super) fn roll_back(world: &mut World, m: usize, transaction: &Transaction) {
     let rejected = transaction.staged.iter().flatten().filter(|it| it.refused);
     for Staged { at, .. } in rejected {
         if let Some(assignment) = world.members[m].current(at.slot, at.epoch) {
             assignment.done.remove(&at.offset.get());
-            assignment
-                .rolled_back_at
-                .insert(at.offset.get(), world.steps);
+            let first_rejection = assignment.rejected_at.entry(at.offset.get());
+            let is_repeated = *first_rejection.or_insert(world.steps) < world.steps;
             world.coverage.hit(Event::RolledBack);
+            if is_repeated {
+                world.coverage.hit(Event::RejectedAgain);
+            }
+            if world.scenario.core.first_transaction_bytes.is_some() {
+                world.coverage.hit(Event::RejectedInSlowStart);
+            }
         }
     }
 }

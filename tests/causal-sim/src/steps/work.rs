@@ -36,8 +36,8 @@ pub(super) fn start(world: &mut World, m: usize, r: usize) -> Check {
         member.runs[r].queue.push_front(task);
         return return_task(world, m, r, Vec::new());
     }
-    let record = task.payload.record;
-    order::check_start(world, m, record)?;
+    let (record, dispatched_at) = (task.payload.record, member.runs[r].dispatched_at);
+    order::check_start(world, m, record, dispatched_at)?;
     count_overlaps(world, record);
     let member = &mut world.members[m];
     member
@@ -76,7 +76,7 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
         world.coverage.hit(Event::PoisonFailed);
         Verdict::failed(payload, None)
     } else if world.faults_stopped {
-        Verdict::Done
+        without_outputs(world, payload)
     } else if world.rng.chance(rates.fails) {
         world.coverage.hit(Event::Failed);
         Verdict::failed(payload, None)
@@ -96,12 +96,25 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
             }
         }
     } else {
-        Verdict::Done
+        without_outputs(world, payload)
     };
     if verdict.closes_lane() {
         return_task(world, m, r, vec![TaskResult::new(at, verdict)])
     } else {
         report(world, m, r, vec![TaskResult::new(at, verdict)])
+    }
+}
+
+/// Returns the result of a success without outputs. With transactions it keeps its payload, as the engine's does.
+fn without_outputs(world: &World, payload: Payload) -> Verdict<Payload> {
+    if world.scenario.core.commit.transactional {
+        Verdict::Staged {
+            payload,
+            update: None,
+            bytes: 0,
+        }
+    } else {
+        Verdict::Done
     }
 }
 

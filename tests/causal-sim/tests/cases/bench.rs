@@ -351,6 +351,9 @@ impl Bench {
                         work;
                     self.runs.push(tasks.into());
                 }
+                Action::Send(sending) if sending.held_back => {
+                    self.core.outputs_not_sent(sending, self.now);
+                }
                 Action::Send(sending) => self.sends.push(sending),
                 Action::Commit(plan) => {
                     assert!(self.plan.is_none(), "two commit plans in flight");

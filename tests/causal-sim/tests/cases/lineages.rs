@@ -189,7 +189,7 @@ fn member_without_the_option_ignores_lineages() {
 
 /// Returns a member whose record `A0@0` keeps failing after its output was rejected. Its descendant `B0@0` and the
 /// unrelated `A1@1` have finished since, and `A1@0` before it.
-fn stalled_by_rollback() -> (Bench, Committed) {
+fn after_rejection() -> (Bench, Committed) {
     let setup = Setup {
         is_transactional: true,
         ..Setup::default()
@@ -210,7 +210,7 @@ fn stalled_by_rollback() -> (Bench, Committed) {
         bench.wait(RETRY_DELAY);
         bench.fail(A0, 0);
         bench.commit(&mut committed);
-        assert_eq!(complete(&committed), [true, false, false, false]);
+        assert_eq!(complete(&committed), [true, false, false, true]);
     }
     (bench, committed)
 }
@@ -219,23 +219,29 @@ fn complete(committed: &Committed) -> [bool; 4] {
     [(A1, 0), (A0, 0), (B0, 0), (A1, 1)].map(|(slot, offset)| committed.is_complete(slot, offset))
 }
 
-/// A documented limit: a lineage lets an unrelated record run, but the consistent cut keeps it out of the commits.
-#[test]
-fn rollback_stalls_commits_until_success() {
-    let (mut bench, mut committed) = stalled_by_rollback();
-    bench.wait(RETRY_DELAY);
-    bench.stage(A0, 0);
-    bench.commit(&mut committed);
-    assert_eq!(complete(&committed), [true; 4]);
+/// Checks that the descendant runs again once its ancestor is committed, and not while that is staged.
+fn assert_descendant_follows_commit(bench: &mut Bench, committed: &mut Committed) {
+    assert_eq!(bench.running(), []);
+    bench.commit(committed);
+    assert_eq!(complete(committed), [true, true, false, true]);
+    bench.stage(B0, 0);
+    bench.commit(committed);
+    assert_eq!(complete(committed), [true; 4]);
 }
 
 #[test]
-fn rollback_stalls_commits_until_given_up() {
-    let (mut bench, mut committed) = stalled_by_rollback();
-    bench.give_up(A0, 0);
+fn rejection_holds_descendant_until_success() {
+    let (mut bench, mut committed) = after_rejection();
     bench.wait(RETRY_DELAY);
-    bench.commit(&mut committed);
-    assert_eq!(complete(&committed), [true; 4]);
+    bench.stage(A0, 0);
+    assert_descendant_follows_commit(&mut bench, &mut committed);
+}
+
+#[test]
+fn rejection_holds_descendant_until_given_up() {
+    let (mut bench, mut committed) = after_rejection();
+    bench.give_up(A0, 0);
+    assert_descendant_follows_commit(&mut bench, &mut committed);
 }
 
 /// No seed is replayed for these mutants, so a new one needs a case in this file.

@@ -40,7 +40,9 @@ enum Reported {
 impl Reported {
     fn of(verdict: &Verdict<Payload>) -> Self {
         match verdict {
-            Verdict::Done | Verdict::Skipped => Reported::Complete { updates: false },
+            Verdict::Done | Verdict::Skipped | Verdict::StagedSkip { .. } => {
+                Reported::Complete { updates: false }
+            }
             Verdict::DoneWith(_) => Reported::Complete { updates: true },
             Verdict::Outputs { .. } => Reported::Outputs,
             Verdict::Staged { update, bytes, .. } => Reported::Staged {
