@@ -135,3 +135,30 @@ fn transactions_pass_a_rejected_record() {
     fixture.advance_clock(RETRY_DELAY);
     assert_eq!(fixture.running(), [1]);
 }
+
+/// No hole fits into the map, so only the failed record can make the others committable.
+#[test]
+fn uncommittable_outputs_make_way_in_slow_start() {
+    let mut fixture = in_slow_start();
+    fixture.fail(&[1]);
+    fixture.stage(&[2, 3], 200);
+    for _ in 0..100 {
+        if fixture.open_transaction.is_some() {
+            let has_hole = !fixture.offsets_in_transaction().is_empty();
+            fixture.respond(if has_hole {
+                CommitAnswer::TooLarge
+            } else {
+                CommitAnswer::Stored
+            });
+        }
+        for offset in fixture.offsets_being_sent() {
+            fixture.hold_back_outputs(offset);
+        }
+        fixture.advance_clock(COMMIT_INTERVAL);
+    }
+    assert!(
+        fixture.running().contains(&1),
+        "{:#?}",
+        fixture.core.status()
+    );
+}

@@ -155,8 +155,9 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         }
         self.commits.set_has_changes(left_dirty);
         // Records left staged only because of the size limit go with a later transaction and need no rollback.
-        let is_blocked_by_map =
-            stays_staged && (size_bound == StageOrder::END || partitions.is_empty());
+        let is_cut_empty = bound < size_bound && staged.iter().all(Vec::is_empty);
+        let is_blocked_by_map = stays_staged
+            && (size_bound == StageOrder::END || partitions.is_empty() || is_cut_empty);
         Some(PlanDraft {
             reason,
             partitions,
