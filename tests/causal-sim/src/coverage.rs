@@ -12,6 +12,8 @@ keyway_sim::events! {
     Sent: "an output was written with a causes header",
     SentToConsumedTopic: "an output went to a topic that the group consumes",
     SentWhileOtherRan: "an output was sent while another record ran",
+    RanAhead: "an output was sent before an earlier one of its lane had its response",
+    DroppedBehindFailure: "an output was dropped behind a failed one of its lane",
     SendFailed: "an output could not be sent",
     SendAmbiguous: "an output was written, but its ack was lost",
     SendBlocked: "an output was rejected because the group's stored causal state was lost",

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use keyway_causal::{CausalConfig, CausalGate};
 use keyway_core::{
-    CommitFinished, CommitPlan, Core, Epoch, Leases, PartitionSlot, RouteId, Sending, Staged, Task,
-    Timestamp,
+    CommitFinished, CommitPlan, Core, Epoch, LaneIndex, Leases, PartitionSlot, RouteId, Sending,
+    Staged, Task, Timestamp,
 };
 use keyway_offsets::{HoleMap, Offset};
 
@@ -106,7 +106,16 @@ pub(crate) enum Request {
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) sending: Sending<Payload>,
-    pub(crate) fails: bool,
+    pub(crate) result: SendResult,
+}
+
+/// The response that the core will get to an [`Output`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SendResult {
+    Written,
+    Failed,
+    /// It was dropped behind a failed output of its lane.
+    NotSent,
 }
 
 /// The records and outputs of the transaction in flight.
@@ -131,6 +140,10 @@ pub(crate) struct Member {
     pub(crate) request: Option<Request>,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) outputs: Vec<Output>,
+    /// True once a handler has returned outputs. Later successes then keep their payloads, since they may have to run again.
+    pub(crate) has_outputs: bool,
+    /// The lanes with a failed output, until a send shows that the core knows of it.
+    pub(crate) failed_lanes: BTreeSet<LaneIndex>,
     /// Every record that a send of this member depends on.
     pub(crate) dependencies: BitSet,
     /// True if part of the group's causal state was missing when this member last read the group's commits. The member
@@ -164,6 +177,8 @@ impl Member {
             request: None,
             transaction: None,
             outputs: Vec::new(),
+            has_outputs: false,
+            failed_lanes: BTreeSet::new(),
             dependencies: BitSet::default(),
             must_not_send: false,
             send_was_blocked: false,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keyway_core::{
-    BufferConfig, CommitConfig, Config, RetryPolicy, RiderSource, RouteSettings, Shape,
+    BufferConfig, CommitConfig, Config, Pipelining, RetryPolicy, RiderSource, RouteSettings, Shape,
 };
 use keyway_offsets::Limits;
 use keyway_sim::driver::Rng;
@@ -50,6 +50,8 @@ pub(crate) struct Scenario {
     pub(crate) is_copartitioned: bool,
     /// True if the members, and the services around them, write and follow lineages.
     pub(crate) has_lineages: bool,
+    /// True if lanes continue while their outputs are sent. Otherwise they wait, as with keyed state.
+    pub(crate) runs_ahead: bool,
     pub(crate) members: usize,
     pub(crate) lanes: usize,
     /// The maximum number of records that producers write.
@@ -83,6 +85,7 @@ impl Scenario {
             unconsumed_partitions,
             is_copartitioned,
             has_lineages: false,
+            runs_ahead: false,
             members: rng.between(2, 3),
             lanes: rng.pick(&[1, 3, 8]),
             records: rng.between(20, 90),
@@ -178,6 +181,10 @@ fn draw_core(rng: &mut Rng) -> Config<Payload> {
             transactional: false,
         },
         riders: RiderSource::None,
+        pipelining: Pipelining {
+            reports_completions: true,
+            ..Pipelining::default()
+        },
         ..Config::default()
     }
 }

@@ -70,6 +70,7 @@ impl World {
         } else if seed % 8 == 6 {
             scenario.add_transactions(&mut rng);
         }
+        scenario.runs_ahead = !scenario.core.commit.transactional && !seed.is_multiple_of(8);
         let broker = Broker::new(&scenario);
         let consumed_partitions = broker.consumed_partitions;
         let config = CausalConfig {

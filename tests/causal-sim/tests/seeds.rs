@@ -16,6 +16,8 @@ const MIN_COUNTS: &[(Event, u64)] = &[
     (Event::Overlapped, 800),
     (Event::Sent, 800),
     (Event::SentWhileOtherRan, 100),
+    (Event::RanAhead, 40),
+    (Event::DroppedBehindFailure, 3),
     (Event::SendBlocked, 20),
     (Event::ShardLost, 50),
     (Event::MapStripped, 20),
@@ -34,8 +36,8 @@ const MIN_COUNTS: &[(Event, u64)] = &[
     (Event::LineageOmitted, 40),
     (Event::SentInTransaction, 600),
     (Event::RolledBack, 40),
-    (Event::RejectedAgain, 20),
-    (Event::RejectedInSlowStart, 40),
+    (Event::RejectedAgain, 80),
+    (Event::RejectedInSlowStart, 300),
     (Event::CauseShed, 1),
 ];
 

@@ -29,6 +29,7 @@ pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
                 accept_plan(world, m, planned.plan)?;
             }
             Action::Send(sending) => super::outputs::send(world, m, sending)?,
+            Action::Completed { at, .. } => super::outputs::leave_pipeline(world, m, &at)?,
             Action::Pause(slot) => world.members[m].slots[slot.index()].paused = true,
             Action::Resume(slot) => world.members[m].slots[slot.index()].paused = false,
             // The simulator's routes are pools whose handlers never give up on a record, so these actions never occur.
@@ -37,7 +38,6 @@ pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
             | Action::Retire(..)
             | Action::StateLost(..)
             | Action::Skipped(..)
-            | Action::Completed { .. }
             | Action::OnHold { .. }
             | Action::Circuit(..)
             | Action::WriteDeadLetter(_)

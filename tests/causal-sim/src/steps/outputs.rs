@@ -2,13 +2,13 @@
 //! acknowledged.
 
 use keyway_causal::{Lineage, Position};
-use keyway_core::Sending;
+use keyway_core::{Sending, TaskRef};
 
 use super::Step;
 use super::actions::execute_actions;
 use crate::coverage::Event;
-use crate::invariants::{Check, Violation, lost, stamp};
-use crate::member::Output;
+use crate::invariants::{Check, Violation, ensure, lost, stamp};
+use crate::member::{Output, SendResult};
 use crate::record::{Headers, Payload, TrueCauses};
 use crate::world::World;
 
@@ -82,14 +82,22 @@ pub(super) fn send(world: &mut World, m: usize, sending: Sending<Payload>) -> Ch
         return Ok(());
     }
     lost::may_send(world, m)?;
+    if sending.follows {
+        world.coverage.hit(Event::RanAhead);
+    } else {
+        world.members[m].failed_lanes.remove(&sending.at.lane);
+    }
+    // An output for another partition may have left before the failure was known.
+    if world.members[m].failed_lanes.contains(&sending.at.lane) && world.rng.chance(700) {
+        world.coverage.hit(Event::DroppedBehindFailure);
+        respond_later(world, m, sending, SendResult::NotSent);
+        return Ok(());
+    }
     let is_owner = world.members[m]
         .current(sending.at.slot, sending.at.epoch)
         .is_some();
     if !is_owner {
-        world.members[m].outputs.push(Output {
-            sending,
-            fails: true,
-        });
+        respond_later(world, m, sending, SendResult::Failed);
         return Ok(());
     }
     let Some(Outgoing {
@@ -100,10 +108,7 @@ pub(super) fn send(world: &mut World, m: usize, sending: Sending<Payload>) -> Ch
     else {
         world.coverage.hit(Event::SendBlocked);
         world.members[m].send_was_blocked = true;
-        world.members[m].outputs.push(Output {
-            sending,
-            fails: true,
-        });
+        respond_later(world, m, sending, SendResult::Failed);
         return Ok(());
     };
     let fails = !world.faults_stopped && world.rng.chance(world.scenario.rates.send_fails);
@@ -124,21 +129,43 @@ pub(super) fn send(world: &mut World, m: usize, sending: Sending<Payload>) -> Ch
         });
         world.append(to, headers, causes);
     }
-    world.members[m].outputs.push(Output { sending, fails });
+    let result = if fails {
+        SendResult::Failed
+    } else {
+        SendResult::Written
+    };
+    respond_later(world, m, sending, result);
+    Ok(())
+}
+
+fn respond_later(world: &mut World, m: usize, sending: Sending<Payload>, result: SendResult) {
+    let member = &mut world.members[m];
+    if result == SendResult::Failed {
+        member.failed_lanes.insert(sending.at.lane);
+    }
+    member.outputs.push(Output { sending, result });
+}
+
+/// Completes a record that has left its lane's pipeline. No output of it or of an earlier record of its lane may be in flight.
+pub(super) fn leave_pipeline(world: &mut World, m: usize, at: &TaskRef) -> Check {
+    let mut in_flight = world.members[m].outputs.iter().map(|it| it.sending.at);
+    let earlier = in_flight.find(|other| other.lane == at.lane && other.offset <= at.offset);
+    ensure(earlier.is_none(), "order", || {
+        format!("member {m} completes {at:?} before the outputs of {earlier:?}")
+    })?;
+    super::work::complete(world, m, at);
     Ok(())
 }
 
 /// Reports the result of a send to the core.
 pub(super) fn complete_send(world: &mut World, m: usize, index: usize) -> Check {
     let now = world.now;
-    let Output { sending, fails } = world.members[m].outputs.remove(index);
-    let at = sending.at;
+    let Output { sending, result } = world.members[m].outputs.remove(index);
     let core = &mut world.members[m].core;
-    if fails {
-        core.outputs_failed(sending, now);
-    } else {
-        core.outputs_written([sending], now);
-        super::work::complete(world, m, &at);
+    match result {
+        SendResult::Written => core.outputs_written([sending], now),
+        SendResult::Failed => core.outputs_failed(sending, now),
+        SendResult::NotSent => core.outputs_not_sent(sending, now),
     }
     execute_actions(world, m)
 }

@@ -76,13 +76,16 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
         world.coverage.hit(Event::PoisonFailed);
         Verdict::failed(payload, None)
     } else if world.faults_stopped {
-        without_outputs(world, payload)
+        without_outputs(world, m, payload)
     } else if world.rng.chance(rates.fails) {
         world.coverage.hit(Event::Failed);
         Verdict::failed(payload, None)
     } else if world.rng.chance(rates.outputs) && world.records.len() < MAX_RECORDS {
         let (update, bytes) = (None, 1);
-        if world.scenario.core.commit.transactional {
+        world.members[m].has_outputs = true;
+        // A lane waits for an output whose topic has not acknowledged one yet, or has just rejected one.
+        let runs_ahead = world.scenario.runs_ahead && world.rng.chance(900);
+        if world.scenario.core.commit.transactional || runs_ahead {
             Verdict::Staged {
                 payload,
                 update,
@@ -96,7 +99,7 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
             }
         }
     } else {
-        without_outputs(world, payload)
+        without_outputs(world, m, payload)
     };
     if verdict.closes_lane() {
         return_task(world, m, r, vec![TaskResult::new(at, verdict)])
@@ -105,9 +108,10 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
     }
 }
 
-/// Returns the result of a success without outputs. With transactions it keeps its payload, as the engine's does.
-fn without_outputs(world: &World, payload: Payload) -> Verdict<Payload> {
-    if world.scenario.core.commit.transactional {
+/// Returns the result of a success without outputs. It keeps its payload if it may have to run again, as the engine's does.
+fn without_outputs(world: &World, m: usize, payload: Payload) -> Verdict<Payload> {
+    let may_follow_outputs = world.scenario.runs_ahead && world.members[m].has_outputs;
+    if world.scenario.core.commit.transactional || may_follow_outputs {
         Verdict::Staged {
             payload,
             update: None,
@@ -137,7 +141,11 @@ fn report(world: &mut World, m: usize, r: usize, finished: Vec<TaskResult<Payloa
     let now = world.now;
     let done: Vec<TaskRef> = finished
         .iter()
-        .filter(|finished| matches!(finished.verdict, Verdict::Done | Verdict::Staged { .. }))
+        .filter(|finished| match finished.verdict {
+            // Without transactions, the core reports when it leaves its pipeline.
+            Verdict::Staged { .. } => world.scenario.core.commit.transactional,
+            _ => matches!(finished.verdict, Verdict::Done),
+        })
         .map(|finished| finished.at)
         .collect();
     let member = &mut world.members[m];
