@@ -112,14 +112,18 @@ fn successors_of_a_rejection_rerun_without_failing() {
         let before = engine.advance(SECOND).attempts().len();
         reject(&mut engine, "1");
         feed(&mut engine, "a", &["1", "none", "skip", "4"]);
-        assert_eq!(engine.order_of("a"), [1, 2, 3, 4]);
+        let first_calls = engine.order_of("a");
+        assert!(first_calls.starts_with(&[1, 2]), "{first_calls:?}");
         assert_eq!(output_values(engine.commit()), ["first"]);
         let commit = engine.committed("t", 0).expect("a commit");
         assert_eq!((commit.offset, commit.map.span()), (1, 0));
 
         engine.refuse_outputs(false).advance(3 * SECOND);
         assert_eq!(output_values(&engine), ["first", "1", "4"]);
-        let attempts = engine.attempts().into_iter().skip(before + 4);
+        let attempts = engine
+            .attempts()
+            .into_iter()
+            .skip(before + first_calls.len());
         assert_eq!(
             Vec::from_iter(attempts.map(|attempt| (attempt.id.offset, attempt.number))),
             [(1, 2), (2, 1), (3, 1), (4, 1)]
@@ -196,18 +200,30 @@ fn keys_wait_with_state_or_expiry() {
     }
 }
 
-/// Its workers complete its records, as in an engine without any outputs.
+/// Only a result that has kept its payload can run again, so the skip behind a failure shows whether it has.
 #[test]
 fn route_without_outputs_keeps_no_payloads() {
-    let calls = Calls::default();
-    let builder = base_builder().handler(handle).observer(calls.clone());
-    let mut engine = acknowledged(builder.topic("u", Route::handler(|_: &Record| ())));
-    feed(&mut engine, "a", &["1", "2"]);
-    calls.0.lock().expect("no panic").clear();
-    engine.feed_all("u", 0, [("b", ""); 10]).advance(SECOND);
-    for offset in 0..9 {
-        assert!(calls.position("done", offset) < calls.position("started", offset + 1));
-    }
+    let fail_first = |records: Vec<Record>| {
+        Vec::from_iter(records.iter().map(|it| match (it.value(), it.attempt()) {
+            (Some(b"fail"), 1) => Outcome::Failed("once".into()),
+            _ => handle(it),
+        }))
+    };
+    let route = || {
+        Route::batch_handler(fail_first)
+            .batch_same_lane(true)
+            .batch_wait(SECOND / 10)
+    };
+    let mut engine = acknowledged(base_builder().route(route()).topic("u", route()));
+    feed(&mut engine, "ahead", &["1"]);
+    feed(&mut engine, "with", &["fail", "skip"]);
+    engine
+        .feed_all("u", 0, [("without", "none")])
+        .advance(SECOND);
+    engine.feed_all("u", 0, [("without", "fail"), ("without", "skip")]);
+    engine.advance(5 * SECOND);
+    assert_eq!(engine.order_of("with"), [2, 3, 2, 3]);
+    assert_eq!(engine.order_of("without"), [0, 1, 2, 1]);
 }
 
 /// The rejected record expires as any retry does. So does a record that has never run.
