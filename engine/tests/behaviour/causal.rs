@@ -412,12 +412,7 @@ fn incompatible_settings_are_rejected() {
 #[cfg(not(on_broker))] // In a transaction the record is never committed, and on a broker `advance` waits for that commit.
 #[test]
 fn reserved_output_header_fails_attempt() {
-    let modes = [
-        (CommitMode::Synchronous, vec!["plain"]),
-        // A record later in the transaction may name the failed record as a cause, so its output is held back too.
-        (CommitMode::Transactional(SECOND), vec![]),
-    ];
-    for (mode, expected) in modes {
+    for mode in [CommitMode::Synchronous, CommitMode::Transactional(SECOND)] {
         let mut engine = engine(base_builder().commit_mode(mode).handler(|record: &Record| {
             let output = Output::to(out(record)).value(record.value().unwrap_or_default());
             Outcome::Send(vec![match record.value() {
@@ -428,7 +423,7 @@ fn reserved_output_header_fails_attempt() {
         engine.feed("questions", 0, "a", "own");
         engine.feed("questions", 0, "b", "plain");
         engine.advance(10 * SECOND);
-        assert_eq!(output_values(&engine), expected, "{mode:?}");
+        assert_eq!(output_values(&engine), ["plain"], "{mode:?}");
         assert!(engine.order_of("a").len() > 1, "{mode:?}: retried");
     }
 }
