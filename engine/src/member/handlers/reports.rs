@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{Durations, PartitionSlot, Timestamp};
+use keyway_core::{Durations, PartitionSlot, Timestamp, Verdict};
 
 use super::Handlers;
 use crate::member::context::Context;
@@ -66,6 +66,12 @@ impl Handlers {
         } = results;
         self.stats.record_timings(&timings);
         self.reports.recycle_timings(timings);
+        // Their outputs are taken right after this, and another core has written them.
+        for result in &report.finished {
+            if let Verdict::Staged { payload, .. } = &result.verdict {
+                payload.prefetch_shared();
+            }
+        }
         let spent = core.reported(report, done, now);
         self.reports.recycle(spent);
     }

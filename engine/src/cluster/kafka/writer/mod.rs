@@ -16,7 +16,7 @@
 //! When the engine stops, messages without a delivery report are dropped. Their records are incomplete, and the
 //! partition's next owner processes them again.
 //!
-//! - `job`: the messages of one record; `routing`: their way into the queues; `outcomes`: what happens when they end
+//! - `job`, `job_table`: the messages of one record; `routing`: their way into the queues; `outcomes`: what happens when they end
 //! - `topics`: the queues of each topic; `queue`: one partition's batches; `sending`: their way into librdkafka
 //! - `lanes`: lanes with a rejected output; `window`: the limit on in-flight bytes, which adapts to a quota
 //! - `purge`: the messages of partitions that move; `overdue`: late messages; `topic_ids`: recreated topics
@@ -29,6 +29,7 @@
 
 mod failing_topics;
 mod job;
+mod job_table;
 mod lanes;
 mod layouts;
 mod messages;
@@ -49,11 +50,10 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
 use keyway_core::{Sending, TaskRef};
-use slab::Slab;
 use tokio::runtime::Handle;
 
 pub(crate) use self::failing_topics::FailingTopics;
-use self::job::ActiveJob;
+use self::job_table::JobTable;
 use self::lanes::RejectedLanes;
 pub(crate) use self::layouts::{Layout, Placement};
 pub(crate) use self::messages::Messages;
@@ -88,7 +88,7 @@ pub(crate) struct Writer {
     shared: Arc<Shared>,
     observer: Option<Arc<dyn Observer>>,
     replies: Replies<WriterReply>,
-    jobs: Slab<ActiveJob>,
+    jobs: JobTable,
     last_job_number: u64,
     topics: Topics,
     lanes: RejectedLanes,
@@ -129,7 +129,7 @@ impl Writer {
             shared,
             observer: settings.observer.clone(),
             replies,
-            jobs: Slab::new(),
+            jobs: JobTable::default(),
             last_job_number: 0,
             topics: Topics::default(),
             lanes: RejectedLanes::default(),
@@ -202,7 +202,7 @@ impl Writer {
             self.flush_replies();
         }
         // Drop the records first: the consumer can't be destroyed before them, and closing the producer may take long.
-        self.jobs.clear();
+        self.jobs = JobTable::default();
         (self.acknowledged, self.not_sent) = Default::default();
         self.producers.close_current();
     }

@@ -12,7 +12,7 @@ use super::topics::TopicState;
 use crate::base::runbook;
 use crate::cluster::jobs::writes::{HELD_BACK, PREFETCH_DISTANCE, Unsent, WriterReply};
 use crate::cluster::notify::{fail_attempt, notify_observer, send_error_text};
-use crate::kafka::{ClientError, NotWritten, prefetch_value};
+use crate::kafka::{ClientError, NotWritten};
 
 /// The backoff for resending a batch after a transient failure.
 ///
@@ -96,11 +96,9 @@ impl Writer {
         self.window
             .acknowledged(entries.iter().map(|entry| entry.bytes as usize).sum());
         for (position, entry) in entries.iter().enumerate() {
-            let ahead = |distance| {
-                self.jobs
-                    .get(entries.get(position + distance).map(|it: &Entry| it.job)? as usize)
-            };
-            ahead(4 * PREFETCH_DISTANCE).map(prefetch_value);
+            if let Some(ahead) = entries.get(position + 4 * PREFETCH_DISTANCE) {
+                self.jobs.prefetch(ahead.job);
+            }
             self.end_message(*entry);
         }
     }
@@ -212,7 +210,9 @@ impl Writer {
     /// Returns a job that has no message left.
     #[inline]
     pub(super) fn finish(&mut self, key: usize) {
-        let job = self.jobs.remove(key);
+        let Some(job) = self.jobs.remove(key) else {
+            return;
+        };
         let sending = match job.content {
             Content::Outputs(job) => job.sending,
             Content::DeadLetter(letter) => return self.finish_dead_letter(*letter, job.failure),

@@ -124,7 +124,7 @@ impl Writer {
         self.has_doomed = true;
         self.settle(Instant::now());
         let mut remaining = self.jobs.iter();
-        remaining.any(|(_, job)| !self.writable.contains(job.at(), &self.owned))
+        remaining.any(|job| !self.writable.contains(job.at(), &self.owned))
     }
 
     /// Takes back the batches of a producer that sends no more reports. Its successor knows no partitions yet.

@@ -17,7 +17,7 @@ const STALLED_AFTER: Duration = Duration::from_millis(250);
 /// A message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    /// Its job's key in the writer's slab.
+    /// Its job's key in the writer's table.
     pub(super) job: u32,
     /// Its index in the job.
     pub(super) index: u32,

@@ -3,15 +3,18 @@
 use std::time::{Duration, Instant};
 
 use super::queue::{Batch, Queue};
-use super::{Writer, job::ActiveJob};
+use super::{JobTable, Writer};
 use crate::api::context::Shared;
 use crate::base::metrics::{OUTPUT_BATCHES_SPLIT, series};
 use crate::cluster::jobs::writes::PREFETCH_DISTANCE;
-use crate::kafka::{DeliveryReport, NotWritten, PlainMessages, Producer, prefetch_value};
+use crate::kafka::{DeliveryReport, NotWritten, PlainMessages, Producer};
 
 /// How long after a throttle time ends the producer still counts as throttled, until the next response shows whether
 /// throttling continues.
 const THROTTLE_GRACE: Duration = Duration::from_millis(250);
+
+/// The max number of messages in one call of librdkafka, so that they are still in the cache when it copies them.
+const MAX_PLAIN_MESSAGES: usize = 128;
 
 /// The number of a delivery report has the queue's key above this many bits, and the position in its batch in them.
 const POSITION_BITS: u32 = 32;
@@ -179,7 +182,7 @@ impl<'w> Outbound<'w> {
         &self,
         max: usize,
         producer: &Producer,
-        jobs: &'w slab::Slab<ActiveJob>,
+        jobs: &'w JobTable,
         shared: &Shared,
         plain: &mut PlainMessages<'w>,
     ) -> (usize, Vec<(u64, NotWritten)>) {
@@ -188,19 +191,20 @@ impl<'w> Outbound<'w> {
         let flush =
             |plain: &mut _| producer.produce_plain(self.topic, self.partition.unwrap_or(-1), plain);
         for (position, entry) in entries.iter().enumerate() {
-            let ahead = |distance| {
-                entries
-                    .get(position + distance)
-                    .map(|it: &super::queue::Entry| &jobs[it.job as usize])
-            };
-            ahead(4 * PREFETCH_DISTANCE).map(prefetch_value);
-            ahead(2 * PREFETCH_DISTANCE)
-                .and_then(ActiveJob::outputs)
+            let ahead = |distance: usize| entries.get(position + distance * PREFETCH_DISTANCE);
+            ahead(4).inspect(|it| jobs.prefetch(it.job));
+            ahead(2)
+                .and_then(|it| jobs[it.job as usize].outputs())
                 .inspect(|job| job.outputs.prefetch());
             let (messages, stamp) = jobs[entry.job as usize].messages();
             let (index, number) = (entry.index as usize, self.first_number + position as u64);
             if let (Some(_), Some(message)) = (self.partition, messages.plain(index, stamp)) {
                 plain.push(message.key, message.value, number);
+                if plain.len() == MAX_PLAIN_MESSAGES
+                    && let rejected @ [_, ..] = &flush(plain)[..]
+                {
+                    return (position + 1, rejected.to_vec());
+                }
                 continue;
             }
             let rejected = flush(plain);
