@@ -9,7 +9,8 @@
 //!             engine's own tables
 //! ```
 //!
-//! Few members have large records, so transactions borrow that share for their staged records and outputs.
+//! Few members have large records, so transactions borrow half of that share for their staged records and outputs. The
+//! allocator keeps more than twice what they borrow, so all of it would exceed the budget.
 //!
 //! These shares don't depend on the number of partitions. Within the last, the prefetch grows with it (`fetch_size.rs`).
 
@@ -69,7 +70,7 @@ impl MemoryBudget {
             total_records,
             total_bytes,
             output_bytes: self.0 / 16,
-            loan_bytes: total_bytes,
+            loan_bytes: total_bytes / 2,
         }
     }
 }
