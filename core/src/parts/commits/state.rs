@@ -139,6 +139,8 @@ impl CommitState {
     /// Keeps the partition's records from starting until a commit succeeds.
     pub(crate) fn suspend(&mut self) {
         self.is_suspended = true;
+        // After the rollback, nothing else may be left to commit.
+        self.forget_stored();
     }
 
     #[inline]
