@@ -107,7 +107,7 @@ fn causal_revoke_ends_despite_rejection() {
         .send_words("b", "y")
         .run();
     test.engine(STAGE).revoke("words", 0).assign("words", 0);
-    assert_eq!(test.state_of("b"), "");
+    assert_eq!([test.state_of("a"), test.state_of("b")], ["", "y"]);
     test.reject_outputs_to("nothing").advance(SECOND * 5);
     assert_eq!([test.state_of("a"), test.state_of("b")], ["X", "y"]);
 }
