@@ -47,11 +47,18 @@ impl Lookup {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Source,
+    Output,
+}
+
 /// Checks the records that are copied to the output topic.
 pub(crate) struct OutputRetention {
     connection: Connection,
     is_transactional: bool,
-    admin: OnceLock<Group>,
+    /// The admin client of each [`Role`].
+    admins: [OnceLock<Group>; 2],
     topics: RwLock<HashMap<String, Arc<Lookup>>>,
 }
 
@@ -105,40 +112,46 @@ impl OutputRetention {
         Self {
             connection,
             is_transactional,
-            admin: OnceLock::new(),
+            admins: Default::default(),
             topics: RwLock::default(),
         }
     }
 
-    /// Fails if `output` would delete the record's copy too soon, or the brokers have not said yet. A topic whose settings this
-    /// client may not read passes.
+    /// Fails if `output` would delete the record's copy too soon, or the brokers have not said yet, as for a missing topic. One
+    /// whose settings this client may not read passes.
     pub(super) fn check(&self, record: &Record, output: &str) -> Result<(), Failure> {
         let Some(age) = age_of(record).filter(|age| *age > MIN_AGE) else {
             return Ok(());
         };
-        let (source, limits) = (record.topic(), self.limits(output)?);
-        let expires = limits.max_copy_age.is_some_and(|max| age > max);
-        if !expires || !self.limits(source)?.outlasts(limits, age) {
+        let (topic, limits) = (record.topic(), self.limits(output, Role::Output)?);
+        if limits.max_copy_age.is_none_or(|max| age <= max) {
             return Ok(());
         }
+        let source = self.limits(topic, Role::Source)?;
+        if !source.outlasts(limits, age) {
+            return Ok(());
+        }
+        let retention = match source.retention.time {
+            Some(_) => format!("the retention.ms of `{topic}`, or retention.ms=-1"),
+            None => "retention.ms=-1".to_owned(),
+        };
         Err(Failure::stop(format!(
             "the retention of `{output}` can delete this record's copy before it is read, because its timestamp is old: give \
-             `{output}` the retention.ms of `{source}`, or retention.ms=-1, or message.timestamp.type=LogAppendTime, and run again. \
-             The copy was not sent"
+             `{output}` {retention}, or message.timestamp.type=LogAppendTime, and run again. The copy was not sent"
         )))
     }
 
-    fn limits(&self, topic: &str) -> Result<Limits, Failure> {
+    fn limits(&self, topic: &str, role: Role) -> Result<Limits, Failure> {
         let topics = self.topics.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(limits) = topics.get(topic).and_then(|lookup| lookup.current()) {
             return Ok(limits);
         }
         drop(topics);
         let lookup = self.renewed_lookup(topic);
-        let read = || match (self.read(topic), lookup.previous) {
+        let read = || match (self.read(topic, role), lookup.previous) {
             (Ok(limits), _) => (Ok(limits), Instant::now() + REFRESH_INTERVAL),
             (Err(_), Some(limits)) => (Ok(limits), Instant::now() + RETRY_INTERVAL),
-            (Err(error), None) => (Err(error.to_string()), Instant::now()),
+            (Err(error), None) => (Err(error), Instant::now()),
         };
         // The other calls of an async handler go on meanwhile.
         let (limits, _) = tokio::task::block_in_place(|| lookup.result.get_or_init(read));
@@ -164,20 +177,35 @@ impl OutputRetention {
         Arc::clone(lookup)
     }
 
-    fn read(&self, topic: &str) -> Result<Limits, GroupError> {
-        let admin = if let Some(admin) = self.admin.get() {
-            admin
-        } else {
-            let opened = self
-                .connection
-                .open(REQUEST_TIMEOUT, OpenTransactions::LookPast)?;
-            self.admin.get_or_init(|| opened)
-        };
+    fn read(&self, topic: &str, role: Role) -> Result<Limits, String> {
+        let text = |error: GroupError| error.to_string();
+        let admin = self.admin(role).map_err(text)?;
+        if role == Role::Output && admin.partitions_of(topic).map_err(text)?.is_empty() {
+            return Err(
+                "it does not exist, or this user has no ACL for it. Create it, and grant Write"
+                    .to_owned(),
+            );
+        }
         let configs = match admin.topic_settings(topic) {
             Err(GroupError::Refused { .. }) => HashMap::new(),
-            configs => configs?,
+            configs => configs.map_err(text)?,
         };
         Ok(Limits::of(&configs, self.is_transactional))
+    }
+
+    fn admin(&self, role: Role) -> Result<&Group, GroupError> {
+        const AUTO_CREATE: &str = "allow.auto.create.topics";
+        let slot = &self.admins[role as usize];
+        if let Some(admin) = slot.get() {
+            return Ok(admin);
+        }
+        let mut connection = self.connection.clone();
+        // The producer would let the broker create the topic, but gets no record before this check.
+        if role == Role::Output && connection.client.get(AUTO_CREATE).is_none() {
+            connection.client.set(AUTO_CREATE, "true");
+        }
+        let opened = connection.open(REQUEST_TIMEOUT, OpenTransactions::LookPast)?;
+        Ok(slot.get_or_init(|| opened))
     }
 }
 

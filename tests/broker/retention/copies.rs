@@ -55,6 +55,16 @@ impl Topics {
         }
     }
 
+    /// A source with only the old record, and the name of a missing topic.
+    fn without_output() -> Self {
+        let topics = Self::new(&[WEEK], &[], 2);
+        topics.cluster.delete_records(&topics.source, 0, 1);
+        Self {
+            output: topics.cluster.unique("missing"),
+            ..topics
+        }
+    }
+
     fn command_line(&self, brokers: &str, options: &str) -> String {
         let Self { source, output, .. } = self;
         format!(
@@ -124,6 +134,33 @@ fn old_record_waits_for_the_topics_settings() {
     proxy.hold(None);
     assert_eq!(run.join(WAIT_TIMEOUT).code(), Some(1), "{}", logged());
     assert!(logged().contains("retention.ms=-1"), "{}", logged());
+    assert_eq!(topics.old_copies(), 0);
+}
+
+#[test]
+fn old_record_lets_the_broker_create_the_topic() {
+    let topics = Topics::without_output();
+    let copied = topics.copy("");
+    assert_eq!((copied.code, topics.old_copies()), (0, 1), "{copied:?}");
+}
+
+#[test]
+fn old_record_waits_for_a_missing_topic() {
+    let topics = Topics::without_output();
+    let log = tempfile::NamedTempFile::new().expect("a temporary file");
+    let logged = || fs::read_to_string(log.path()).expect("the log");
+    let line = topics.command_line(
+        topics.cluster.bootstrap(),
+        "-X allow.auto.create.topics=false",
+    );
+    let arguments = Vec::from_iter(line.split_whitespace());
+    let mut run = Running::logged(&arguments, log.reopen().expect("the log"));
+    wait::until("the topic is missed", WAIT_TIMEOUT, || {
+        logged().contains("it does not exist").then_some(())
+    });
+
+    topics.cluster.create_topic(&topics.output, 1, &[HOUR]);
+    assert_eq!(run.join(WAIT_TIMEOUT).code(), Some(1), "{}", logged());
     assert_eq!(topics.old_copies(), 0);
 }
 
