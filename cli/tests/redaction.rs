@@ -222,7 +222,8 @@ fn produce_errors_leak_no_record() {
     let broker = marked_broker();
     run(&broker, "fail:1", "");
     assert_eq!(checked_dead_letters(&broker), 4);
-    broker.fail_requests(MockRequest::Produce, &[MockFault::MessageTooLarge; 2]);
+    // The batch of four, its first half, and the first record.
+    broker.fail_requests(MockRequest::Produce, &[MockFault::MessageTooLarge; 3]);
     let mut replay = keyway("dead-letters replay --topic dead --to out --allow-stale --yes --json");
     let (text, _) = output_of(replay.args(["--brokers", &broker.bootstrap()]));
     assert_no_leak(&text);
