@@ -74,8 +74,6 @@ struct Limits {
     retention: Retention,
     /// The max age of a copy in this topic, if it has one.
     max_copy_age: Option<Duration>,
-    /// `segment.ms`, by which a record can outlast the retention.
-    segment_time: Duration,
 }
 
 impl Limits {
@@ -85,24 +83,16 @@ impl Limits {
         } else {
             max_output_age(configs)
         };
-        let segment = configs.get("segment.ms").and_then(|it| it.parse().ok());
         Self {
             retention: Retention::of(configs),
             max_copy_age: max_age.map(|millis| Duration::from_millis(millis.unsigned_abs())),
-            segment_time: segment.map_or(Duration::MAX, Duration::from_millis),
         }
     }
 
-    /// Returns true if this source keeps a record of that age clearly longer than `output` does.
-    fn outlasts(self, output: Self, age: Duration) -> bool {
-        let Some(time) = self.retention.time else {
-            return true;
-        };
-        // A record that is too old even for its source has a stray timestamp. The newer ones in its segment have kept it, and their
-        // copies will keep its copy.
-        self.retention.is_known
-            && self.retention.max_copy_age() > output.retention.time
-            && age <= time.saturating_add(self.segment_time)
+    /// Returns true if this source keeps its records clearly longer than `output` does.
+    fn outlasts(self, output: Self) -> bool {
+        self.retention.time.is_none()
+            || (self.retention.is_known && self.retention.max_copy_age() > output.retention.time)
     }
 }
 
@@ -128,7 +118,7 @@ impl OutputRetention {
             return Ok(());
         }
         let source = self.limits(topic, Role::Source)?;
-        if !source.outlasts(limits, age) {
+        if !source.outlasts(limits) {
             return Ok(());
         }
         let retention = match source.retention.time {

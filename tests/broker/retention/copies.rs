@@ -94,9 +94,11 @@ impl Topics {
 
 #[test]
 fn run_stops_before_the_output_topic_deletes_a_copy() {
-    let cases: [(Configs<'_>, _, _, _); 3] = [
+    let cases: [(Configs<'_>, _, _, _); 4] = [
         (&[WEEK], HOUR, 2, "--handler sleep:1ms"),
         (&[MONTH], WEEK, 31 * 24, "--batch 2"),
+        // Only the new record keeps it in its source, and their copies may go to different partitions.
+        (&[MONTH], WEEK, 3_650 * 24, ""),
         (&[WEEK, COMPACT], WEEK, 30 * 24, "--exactly-once"),
     ];
     in_parallel(cases, |(source, output, age, options)| {
@@ -172,8 +174,7 @@ fn copy_that_lasts_stops_nothing() {
         (FOR_EVER, &[WEEK], 6 * 24, ""),
         (FOR_EVER, &[WEEK, COMPACT], 30 * 24, ""),
         (FOR_EVER, &[WEEK, APPEND_TIME], 30 * 24, ""),
-        // A stray timestamp.
-        (MONTH, &[WEEK], 3_650 * 24, ""),
+        (WEEK, &[WEEK], 3_650 * 24, ""),
         // The commit marker keeps the segment.
         (WEEK, &[HOUR], 2, "--exactly-once"),
     ];
