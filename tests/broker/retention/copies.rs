@@ -156,7 +156,7 @@ fn old_record_waits_for_a_missing_topic() {
         "-X allow.auto.create.topics=false",
     );
     let arguments = Vec::from_iter(line.split_whitespace());
-    let mut run = Running::logged(&arguments, log.reopen().expect("the log"));
+    let run = Running::logged(&arguments, log.reopen().expect("the log"));
     wait::until("the topic is missed", WAIT_TIMEOUT, || {
         logged().contains("it does not exist").then_some(())
     });

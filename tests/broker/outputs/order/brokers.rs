@@ -1,6 +1,11 @@
 //! Faults and changes of the brokers. They fail no record, and repeat no call.
 
-use keyway::{Output, Record, metrics};
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::Duration;
+
+use keyway::{CommitMode, Output, Record, metrics};
+use keyway_tests::checker::outputs::Source;
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::event_log::Kind;
 use keyway_tests::proxy::{Direction, METADATA, PRODUCE};
@@ -8,8 +13,8 @@ use keyway_tests::world::{Member, MemberBuilder, WAIT_TIMEOUT};
 use keyway_tests::{count, wait};
 
 use super::scene::{
-    KEYS, OUTPUT_PARTITIONS, ROUND, Scene, is_bad, key_number, keyless_output, metric, noise,
-    output, rejected_once,
+    INPUT_PARTITIONS, KEYS, OUTPUT_PARTITIONS, ROUND, Scene, is_bad, key_number, keyless_output,
+    metric, noise, output, rejected_once,
 };
 use super::{CLUSTER, for_each_case};
 
@@ -124,6 +129,58 @@ fn added_partitions_are_used() {
             .any(|end| *end > 0)
     });
     finish_without_failure(&mut scene, member);
+}
+
+/// librdkafka refreshes its metadata from its start on, and Keyway from a topic's first output on.
+#[test]
+fn transaction_places_outputs_with_and_without_headers_alike() {
+    const REFRESH: Duration = Duration::from_secs(6);
+    let mut scene = Scene::new(Cluster::start());
+    let other = scene.cluster.unique("other");
+    scene.cluster.create_topic(&other, 1, &[]);
+    let member = scene.member_with("only", move |topic, record| match record.offset() {
+        offset if offset < (ROUND / INPUT_PARTITIONS) as i64 => output(&other, record),
+        offset if offset % 7 == 0 => output(topic, record).header("name", "value"),
+        _ => output(topic, record),
+    });
+    let mode = CommitMode::Transactional(Duration::from_millis(100));
+    let refresh = REFRESH.as_millis().to_string();
+    let member = member
+        .property("topic.metadata.refresh.interval.ms", &refresh)
+        .with(move |builder| builder.commit_mode(mode))
+        .start();
+    let commit_round = |scene: &mut Scene<'_>| {
+        scene.feed();
+        scene.world.until_committed(scene.records());
+    };
+    commit_round(&mut scene);
+    thread::sleep(REFRESH / 2);
+    commit_round(&mut scene);
+    scene.cluster.add_partitions(&scene.out, 7);
+    wait::until("an output in a new partition", WAIT_TIMEOUT, || {
+        commit_round(&mut scene);
+        let ends = scene.cluster.end_offsets(&scene.out);
+        let added = &ends[OUTPUT_PARTITIONS as usize..];
+        added.iter().any(|end| *end > 0).then_some(())
+    });
+    commit_round(&mut scene);
+    member.end();
+
+    let mut partitions = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for output in scene.cluster.read(&scene.out) {
+        let value = String::from_utf8(output.value.expect("a value")).expect("text");
+        let source: Source = value.parse().expect("a source");
+        partitions
+            .entry(output.key)
+            .or_default()
+            .insert(source.input, output.partition);
+    }
+    assert_eq!(partitions.len(), KEYS);
+    for (key, partitions) in partitions {
+        let mut partitions = Vec::from_iter(partitions.into_values());
+        partitions.dedup();
+        assert!(partitions.len() <= 2, "{key:?} goes to {partitions:?}");
+    }
 }
 
 /// A key's later outputs go to its new partition while an earlier one, which will be rejected, waits in its old partition.

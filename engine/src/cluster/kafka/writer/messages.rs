@@ -83,19 +83,19 @@ impl<'r> Messages<'r> {
         }
     }
 
-    /// Passes the message at `index` to librdkafka, which copies it. Its delivery report carries `number`. Without a `partition`,
-    /// librdkafka chooses one.
+    /// Passes the message at `index` to librdkafka, which copies it. Its delivery report carries `number`. If `place` returns
+    /// no partition, librdkafka chooses one.
     pub(crate) fn produce(
         self,
         index: usize,
-        partition: Option<i32>,
+        place: impl FnOnce(&Outgoing<'_>) -> Option<i32>,
         number: u64,
         producer: &Producer,
         stamp: Option<&[u8]>,
         shared: &Shared,
     ) -> Result<(), NotWritten> {
         self.read(index, stamp, shared, |message| {
-            let partition = partition.or(message.partition);
+            let partition = place(message).or(message.partition);
             producer.produce(
                 &Outgoing {
                     partition,

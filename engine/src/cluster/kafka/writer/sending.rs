@@ -212,7 +212,7 @@ impl<'w> Outbound<'w> {
                 return (position, rejected);
             }
             if let Err(failure) =
-                messages.produce(index, self.partition, number, producer, stamp, shared)
+                messages.produce(index, |_| self.partition, number, producer, stamp, shared)
             {
                 return (position + 1, vec![(number, failure)]);
             }

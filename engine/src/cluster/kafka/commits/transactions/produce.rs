@@ -157,10 +157,11 @@ impl Transactor {
             } else {
                 // Earlier messages of its partition go first.
                 self.flush_runs(progress, runs);
-                match self.producers.current() {
-                    Ok(producer) => {
-                        messages.produce(index, None, number, producer, stamp, &self.shared)
-                    }
+                let produced = runs.produce_alone(topic, &mut self.producers, |producer, place| {
+                    messages.produce(index, place, number, producer, stamp, &self.shared)
+                });
+                match produced {
+                    Ok(produced) => produced,
                     Err(error) => {
                         progress.abort_error = Some(error);
                         return;

@@ -1,9 +1,9 @@
-//! Groups a transaction's plain messages by partition, so that librdkafka takes many with one call.
+//! Chooses the partitions of a transaction's messages, and groups the plain ones by partition, so that librdkafka takes many with one call.
 
 use std::time::Instant;
 
 use crate::cluster::kafka::writer::{Layout, Placement, Producers};
-use crate::kafka::{NotWritten, Outgoing, PlainMessages};
+use crate::kafka::{ClientError, NotWritten, Outgoing, PlainMessages, Producer};
 
 #[derive(Default)]
 pub(super) struct Runs<'m> {
@@ -18,27 +18,29 @@ struct TopicRuns<'m> {
     partitions: Vec<PlainMessages<'m>>,
 }
 
-impl<'m> Runs<'m> {
-    /// Adds a message without headers and timestamp. Returns false if librdkafka has to choose its partition.
+impl TopicRuns<'_> {
     #[inline]
-    pub(super) fn push(
-        &mut self,
-        message: &Outgoing<'m>,
-        number: u64,
-        producers: &mut Producers,
-    ) -> bool {
-        let position = self
-            .topics
-            .iter()
-            .position(|topic| topic.name == message.topic);
+    fn partition_of(&self, message: &Outgoing<'_>) -> Option<usize> {
+        match self.layout.as_ref()?.place(message) {
+            Placement::Partition(partition) => Some(partition),
+            Placement::Any | Placement::Unknown => None,
+        }
+    }
+}
+
+impl<'m> Runs<'m> {
+    /// Makes this topic the first.
+    #[inline]
+    fn select(&mut self, name: &'m str, producers: &mut Producers) -> &mut TopicRuns<'m> {
+        let position = self.topics.iter().position(|topic| topic.name == name);
         let position = position.unwrap_or_else(|| {
-            let layout = producers.layout(message.topic, Instant::now());
+            let layout = producers.layout(name, Instant::now());
             let count = layout.as_ref().map_or(0, Layout::partitions);
             let partitions = std::iter::repeat_with(PlainMessages::default)
                 .take(count)
                 .collect();
             self.topics.push(TopicRuns {
-                name: message.topic,
+                name,
                 layout,
                 partitions,
             });
@@ -47,15 +49,51 @@ impl<'m> Runs<'m> {
         if position > 0 {
             self.topics.swap(0, position);
         }
-        let topic = &mut self.topics[0];
-        let Some(Placement::Partition(partition)) =
-            topic.layout.as_ref().map(|it| it.place(message))
-        else {
+        &mut self.topics[0]
+    }
+
+    /// Adds a message without headers and timestamp. Returns false if librdkafka has to choose its partition.
+    #[inline]
+    pub(super) fn push(
+        &mut self,
+        message: &Outgoing<'m>,
+        number: u64,
+        producers: &mut Producers,
+    ) -> bool {
+        let topic = self.select(message.topic, producers);
+        let Some(partition) = topic.partition_of(message) else {
             return false;
         };
         topic.partitions[partition].push(message.key, message.value, number);
         self.has_messages = true;
         true
+    }
+
+    /// Passes any other message to librdkafka at once, so call [`Self::flush`] first. It is placed like the plain ones, since
+    /// librdkafka learns of added partitions at another time. `produce` gets the producer, and the choice of the partition.
+    ///
+    /// # Errors
+    /// If there is no producer.
+    pub(super) fn produce_alone(
+        &mut self,
+        topic: &'m str,
+        producers: &mut Producers,
+        produce: impl FnOnce(
+            &Producer,
+            &mut dyn FnMut(&Outgoing<'_>) -> Option<i32>,
+        ) -> Result<(), NotWritten>,
+    ) -> Result<Result<(), NotWritten>, ClientError> {
+        let (topic, mut chosen) = (self.select(topic, producers), None);
+        let mut produced = produce(producers.current()?, &mut |message| {
+            chosen = topic
+                .partition_of(message)
+                .map(|partition| partition as i32);
+            chosen
+        });
+        if let (Err(failure), Some(_)) = (&mut produced, chosen) {
+            excuse_stale_layout(failure, producers);
+        }
+        Ok(produced)
     }
 
     /// Passes the messages to librdkafka. Returns those that will get no delivery report, by their numbers.
@@ -73,12 +111,16 @@ impl<'m> Runs<'m> {
             }
         }
         for (_, failure) in &mut rejected {
-            // The topic was recreated with fewer partitions, which is no fault of the message.
-            if failure.is_unknown_partition() {
-                producers.forget_layout(&failure.topic);
-                *failure = NotWritten::producer_error(failure.error.clone(), &failure.topic);
-            }
+            excuse_stale_layout(failure, producers);
         }
         rejected
+    }
+}
+
+/// An unknown partition means that the topic was recreated with fewer, which is no fault of the message.
+fn excuse_stale_layout(failure: &mut NotWritten, producers: &mut Producers) {
+    if failure.is_unknown_partition() {
+        producers.forget_layout(&failure.topic);
+        *failure = NotWritten::producer_error(failure.error.clone(), &failure.topic);
     }
 }
