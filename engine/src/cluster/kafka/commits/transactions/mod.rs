@@ -64,7 +64,7 @@ use crate::kafka::{ClientError, CommitOffset, GroupClient, OutputEnds, StepError
 /// The interval between two checks for the outcome of a transaction.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often denied and rejecting topics are checked, and an idle producer is polled, since it may need a new token.
+/// The max time until denied and rejecting topics are checked, and an idle producer is polled, since it may need a new token.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The min interval between two warnings about failing transactions.
@@ -145,8 +145,8 @@ impl Transactor {
             }
             if Instant::now() >= next_check {
                 self.producers.poll(Duration::ZERO);
-                self.check_rejecting_topics();
-                next_check = Instant::now() + CHECK_INTERVAL;
+                let interval = self.check_rejecting_topics();
+                next_check = Instant::now() + interval;
             }
             let job = match jobs.recv_deadline(next_check) {
                 Ok(job) => job,

@@ -2,18 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::Transactor;
+use super::{CHECK_INTERVAL, Transactor};
 use crate::kafka::{ClientError, Producer};
 
 /// The timeout of each request of a check. Transactions wait meanwhile.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Waiting outputs take capacity from those for healthy topics, so checks are frequent. One that nothing waits for sends no request.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 impl Transactor {
-    /// Checks the rejecting topics that outputs wait for.
-    pub(super) fn check_rejecting_topics(&mut self) {
-        let shared = Arc::clone(&self.shared);
+    /// Checks the rejecting topics that outputs wait for. Returns the time until the next check.
+    pub(super) fn check_rejecting_topics(&mut self) -> Duration {
+        let (shared, started) = (Arc::clone(&self.shared), Instant::now());
         let output_topics = shared.output_topics();
         output_topics.check(|topics| {
             // Without a response, the outputs join a transaction, which finds out.
@@ -27,6 +30,12 @@ impl Transactor {
                 }
             }
         });
+        if output_topics.any_rejects() {
+            // Transactions get most of the time.
+            (3 * started.elapsed()).clamp(MIN_CHECK_INTERVAL, CHECK_INTERVAL)
+        } else {
+            CHECK_INTERVAL
+        }
     }
 }
 
