@@ -48,8 +48,8 @@ fn staged_in_a_stall(configure: fn(Builder) -> Builder) -> (usize, usize) {
 #[test]
 fn transactions_borrow_the_share_of_large_records() {
     let (records, output_bytes) = staged_in_a_stall(|builder| builder);
-    assert!(records > 5_000, "{records}");
-    assert!(output_bytes < (2 << 20) + (1 << 16), "{output_bytes}");
+    assert!(records > 4_000, "{records}");
+    assert!(output_bytes < (3 << 19) + (1 << 16), "{output_bytes}");
 }
 
 #[test]

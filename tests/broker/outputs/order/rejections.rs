@@ -97,7 +97,7 @@ fn each_kind() {
     let retried = [TooLarge, Timestamp, NullKey].map(|kind| (kind, Attempts::First));
     let dead = [TooLarge, Timestamp, NullKey, UnknownPartition].map(|kind| (kind, Attempts::All));
     for_each_case([&retried[..], &dead].concat(), |case| {
-        reject(*CLUSTER, case)
+        reject(*CLUSTER, case);
     });
 }
 
