@@ -37,6 +37,13 @@ impl<P, G: Gate<P>> Core<P, G> {
             };
             let interval = self.commit_config.interval;
             self.commits.wait_until(next.unwrap_or(now.after(interval)));
+            for slot in self.slots() {
+                let committed = &mut self.partitions[slot.index()].committed;
+                if committed.resume_if_uncommittable() {
+                    self.lane_queue().queue_partition(slot);
+                    self.dispatch_all(now);
+                }
+            }
         }
     }
 

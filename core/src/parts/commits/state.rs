@@ -143,6 +143,11 @@ impl CommitState {
         self.forget_stored();
     }
 
+    /// Ends a suspension if no commit can: the holes that its rollback has left don't fit into the map. Returns true then.
+    pub(crate) fn resume_if_uncommittable(&mut self) -> bool {
+        self.map_overflows && std::mem::take(&mut self.is_suspended)
+    }
+
     #[inline]
     pub(crate) fn is_suspended(&self) -> bool {
         self.is_suspended
