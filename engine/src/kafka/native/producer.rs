@@ -293,7 +293,26 @@ impl NativeProducer {
             sys::rd_kafka_resume_partitions(self.handle(), list.as_ptr());
             sys::rd_kafka_flush(self.handle(), 0);
         }
+        for &(topic, partition) in partitions {
+            self.drain_fetch_queue(topic, partition);
+        }
         result
+    }
+
+    /// Each pause and resume adds a barrier to the partition's fetch queue, which nothing serves in a producer. Those would
+    /// leak, and each insertion would scan them all.
+    fn drain_fetch_queue(&self, topic: &str, partition: i32) {
+        let mut topics = self.topics();
+        // SAFETY: this producer, which drops the cache first. The call discards barriers. What it returns is an error about a
+        // deleted partition, and ours to destroy.
+        unsafe {
+            let Ok(topic) = topics.get(self.handle(), topic) else {
+                return;
+            };
+            while let Some(error) = NonNull::new(sys::rd_kafka_consume(topic, partition, 0)) {
+                sys::rd_kafka_message_destroy(error.as_ptr());
+            }
+        }
     }
 
     /// Waits up to `timeout` for an event, and appends everything in it. Returns false if there was none. Only one
