@@ -16,8 +16,12 @@ pub(super) struct JobTable {
 }
 
 impl JobTable {
+    pub(super) fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.slots.len() == self.free.len()
+        self.len() == 0
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &ActiveJob> {

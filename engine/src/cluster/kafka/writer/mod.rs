@@ -59,6 +59,7 @@ pub(crate) use self::layouts::{Layout, Placement};
 pub(crate) use self::messages::Messages;
 pub(crate) use self::producers::{ProducerKind, Producers};
 use self::purge::{PURGE_INTERVAL, Purge, Writable};
+use self::sending::linger_under_load;
 pub(crate) use self::topic_ids::TopicIdSource;
 use self::topics::Topics;
 use self::window::Window;
@@ -80,7 +81,10 @@ pub(crate) const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The writer's thread.
 pub(crate) struct Writer {
     producers: Producers,
+    /// Its linger follows the load.
     batching: Batching,
+    /// `linger.ms`.
+    min_linger: Duration,
     /// The budget for outputs, which the queues share.
     output_bytes: usize,
     owned: Arc<OwnedPartitions>,
@@ -123,6 +127,7 @@ impl Writer {
         Self {
             producers: Producers::new(ProducerKind::Plain, config, provider, runtime),
             batching,
+            min_linger: batching.linger,
             output_bytes: settings.buffers.output_bytes,
             owned,
             writable: Writable::default(),
@@ -155,10 +160,7 @@ impl Writer {
     /// Returns the handle to wake the thread with for each new job, if jobs must not wait for [`REPORT_POLL_INTERVAL`].
     /// With a linger, waking only makes the batches smaller.
     pub(crate) fn waker(&self) -> Option<ProducerWaker> {
-        self.batching
-            .linger
-            .is_zero()
-            .then(|| self.producers.waker())
+        self.min_linger.is_zero().then(|| self.producers.waker())
     }
 
     /// Creates the producer eagerly, so that the first dead letter does not wait for it.
@@ -183,6 +185,7 @@ impl Writer {
             }
             self.poll_metadata(now);
             self.settle(now);
+            self.batching.linger = linger_under_load(self.min_linger, self.jobs.len());
             if self.purge.is_none() {
                 self.send_batches(now);
             }

@@ -19,6 +19,21 @@ const MAX_PLAIN_MESSAGES: usize = 128;
 /// The number of a delivery report has the queue's key above this many bits, and the position in its batch in them.
 const POSITION_BITS: u32 = 32;
 
+/// The linger for each unfinished job. So the linger alone limits no rate below 250,000 records a second.
+const LINGER_PER_JOB: Duration = Duration::from_micros(4);
+
+const MAX_LINGER_UNDER_LOAD: Duration = Duration::from_millis(10);
+
+/// Returns the linger while this many jobs are unfinished. With thousands, fewer and larger batches save the client and the
+/// broker a tenth of their CPU time.
+pub(super) fn linger_under_load(configured: Duration, jobs: usize) -> Duration {
+    if configured.is_zero() {
+        return configured;
+    }
+    let for_load = LINGER_PER_JOB.saturating_mul(jobs.try_into().unwrap_or(u32::MAX));
+    configured.max(for_load.min(MAX_LINGER_UNDER_LOAD))
+}
+
 impl Writer {
     pub(super) fn has_in_flight(&self) -> bool {
         self.active_queues().any(|queue| queue.batch.is_some())
@@ -218,5 +233,22 @@ impl<'w> Outbound<'w> {
             }
         }
         (entries.len(), flush(plain))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn linger_grows_only_under_load() {
+        let millis = |configured, jobs| {
+            linger_under_load(Duration::from_millis(configured), jobs).as_millis()
+        };
+        assert_eq!(
+            [0, 250, 1_000, 50_000].map(|jobs| millis(1, jobs)),
+            [1, 1, 4, 10]
+        );
+        assert_eq!([millis(0, 50_000), millis(50, 50_000)], [0, 50]);
     }
 }
