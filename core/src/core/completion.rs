@@ -153,6 +153,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         let route = report.route;
         let may_group = !self.routes[route.index()].resilience.needs_each_result();
         let mut failures = calls.iter().filter(|call| call.kind.is_retried());
+        for result in &report.finished {
+            self.lanes.get(result.at.lane).preload();
+        }
         for result in report.finished.drain(..) {
             let rest = if may_group {
                 self.gather_success(result, successes)

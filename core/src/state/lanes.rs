@@ -135,6 +135,14 @@ pub(crate) struct Lane<P> {
 }
 
 impl<P> Lane<P> {
+    /// Loads what a result needs into the cache. In a loop over several lanes, their misses overlap.
+    #[inline]
+    pub(crate) fn preload(&self) {
+        let lengths =
+            self.waiting.len() ^ self.returned.len() ^ self.failures.len() ^ self.pipeline.len();
+        std::hint::black_box(lengths ^ self.in_flight as usize ^ usize::from(self.is_closed()));
+    }
+
     /// Returns true if no record of the lane waits in the core.
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.returned.is_empty()

@@ -162,7 +162,9 @@ impl<P> Pipeline<P> {
     /// Removes an acknowledged record if it is the first. Otherwise returns false: call [`Self::respond`] then.
     #[inline]
     pub(crate) fn pop_acknowledged(&mut self, offset: Offset) -> bool {
-        let is_first = self.first() == Some(offset);
+        // The only record needs no comparison, which would miss the cache.
+        let is_only = self.len() == 1 && !self.is_discarded();
+        let is_first = is_only || self.first() == Some(offset);
         if is_first {
             self.pop_front();
             self.sends -= 1;

@@ -233,6 +233,9 @@ fn put_output(buffer: &mut BytesMut, output: &Output) {
     put_field(buffer, output.timestamp.map(i64::to_ne_bytes));
     put_field(buffer, output.key.as_deref());
     put_field(buffer, output.value.as_deref());
+    if output.headers.is_empty() && output.replay_headers.is_empty() {
+        return;
+    }
     for (name, value) in output.raw_headers() {
         put_field(buffer, Some(name));
         put_field(buffer, value);

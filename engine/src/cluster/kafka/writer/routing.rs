@@ -85,12 +85,14 @@ impl Writer {
     ) -> Result<(), NotWritten> {
         let job = &self.jobs[key];
         let (messages, stamp) = job.messages();
-        let (queue, bytes) = messages.read(index, stamp, &self.shared, |message| {
-            Ok((
-                self.topics.queue_of(message, &self.batching, now),
-                max_size_in_batch(message),
-            ))
-        })?;
+        let mut place = |message: &Outgoing<'_>| {
+            let queue = self.topics.queue_of(message, &self.batching, now);
+            (queue, max_size_in_batch(message))
+        };
+        let (queue, bytes) = match messages.plain(index, stamp) {
+            Some(message) => place(&message),
+            None => messages.read(index, stamp, &self.shared, |message| Ok(place(message)))?,
+        };
         let sending = job.outputs().map(|job| &job.sending);
         let entry = Entry {
             job: key as u32,
