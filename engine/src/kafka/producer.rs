@@ -428,8 +428,12 @@ pub(crate) enum NoMetadata {
 }
 
 impl ProducerMetadata {
-    /// Returns for each partition of a topic whether it has a leader; none if the topic is missing, denied or invalid.
-    pub(crate) fn leaders(&self, topic: &str, timeout: Duration) -> Result<Vec<bool>, NoMetadata> {
+    /// Returns the id of each partition's leader; none if the topic is missing, denied or invalid.
+    pub(crate) fn leaders(
+        &self,
+        topic: &str,
+        timeout: Duration,
+    ) -> Result<Vec<Option<i32>>, NoMetadata> {
         let native = self.0.upgrade().ok_or(NoMetadata::NoBroker)?;
         native
             .refresh_topic(topic, timeout)

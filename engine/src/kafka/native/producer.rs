@@ -391,13 +391,13 @@ impl NativeProducer {
         unsafe { sys::rd_kafka_purge(self.handle(), flags) };
     }
 
-    /// Refreshes a topic's metadata, also for librdkafka itself. Returns for each partition whether it has a leader; none if the
+    /// Refreshes a topic's metadata, also for librdkafka itself. Returns the id of each partition's leader; none if the
     /// topic is missing.
     pub(crate) fn refresh_topic(
         &self,
         topic: &str,
         timeout: Duration,
-    ) -> Result<Vec<bool>, Failure> {
+    ) -> Result<Vec<Option<i32>>, Failure> {
         // SAFETY: a live producer, and arrays of the stated lengths. No reference to an entry is made, since its error may be a
         // number that its type does not list.
         unsafe {
@@ -408,13 +408,13 @@ impl NativeProducer {
                 } else {
                     0
                 };
-                let mut has_leader = vec![false; count];
+                let mut leaders = vec![None; count];
                 for partition in (0..count).map(|index| (*topic).partitions.add(index)) {
-                    if let Some(has_leader) = has_leader.get_mut((*partition).id as usize) {
-                        *has_leader = (*partition).leader >= 0;
+                    if let Some(leader) = leaders.get_mut((*partition).id as usize) {
+                        *leader = Some((*partition).leader).filter(|id| *id >= 0);
                     }
                 }
-                has_leader
+                leaders
             })
         }
     }
@@ -545,7 +545,9 @@ impl Drop for Headers {
 
 #[cfg(test)]
 mod tests {
+    use super::super::group::partition_count;
     use super::*;
+    use crate::kafka::tests::{TOPIC, WAIT_TIMEOUT, broker};
 
     #[allow(clashing_extern_declarations)]
     unsafe extern "C" {
@@ -554,6 +556,47 @@ mod tests {
             code: c_int,
             text: *const c_char,
         ) -> c_int;
+        fn fmemopen(buffer: *mut u8, size: usize, mode: *const c_char) -> *mut c_void;
+        fn fclose(file: *mut c_void) -> c_int;
+    }
+
+    /// Returns the highest reference count of the producer's topics, partitions and brokers.
+    fn max_references(producer: &NativeProducer) -> Option<u32> {
+        let mut dump = vec![0; 1 << 16];
+        // SAFETY: a live client, and a stream that is closed before its buffer is read.
+        unsafe {
+            let file = fmemopen(dump.as_mut_ptr(), dump.len(), c"w".as_ptr());
+            assert!(!file.is_null());
+            sys::rd_kafka_dump(file.cast(), producer.handle());
+            fclose(file);
+        }
+        let dump = String::from_utf8_lossy(&dump);
+        let counts = dump.split("refcnt ").skip(1);
+        counts
+            .filter_map(|rest| rest.split_whitespace().next()?.parse().ok())
+            .max()
+    }
+
+    /// Each barrier has a reference to its partition.
+    #[test]
+    fn pauses_leave_no_barriers() {
+        let broker = broker(1);
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", broker.bootstrap());
+        let producer = NativeProducer::open(&config, false).expect("a producer");
+        // SAFETY: a live client, which drops the cache first.
+        unsafe {
+            assert!(producer.topics().get(producer.handle(), TOPIC).is_ok());
+            assert_eq!(
+                partition_count(producer.handle(), TOPIC, WAIT_TIMEOUT),
+                Ok(1)
+            );
+        }
+        for _ in 0..500 {
+            assert!(producer.while_paused(&[(TOPIC, 0)], |is_paused| is_paused));
+        }
+        let references = max_references(&producer).expect("a dump");
+        assert!(references < 50, "{references}");
     }
 
     #[test]

@@ -29,7 +29,7 @@ const MAX_TOPICS: usize = 10_000;
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     partitioner: Partitioner,
-    has_leader: Arc<[bool]>,
+    leaders: Arc<[Option<i32>]>,
 }
 
 /// Where a message goes.
@@ -43,11 +43,11 @@ pub(crate) enum Placement {
 
 impl Layout {
     pub(crate) fn partitions(&self) -> usize {
-        self.has_leader.len()
+        self.leaders.len()
     }
 
-    pub(super) fn has_leader(&self, partition: usize) -> bool {
-        self.has_leader[partition]
+    pub(super) fn leader(&self, partition: usize) -> Option<i32> {
+        self.leaders[partition]
     }
 
     #[inline]
@@ -66,8 +66,8 @@ impl Layout {
     }
 }
 
-/// A topic, whether each of its partitions has a leader, and the time.
-type Response = (Arc<str>, Result<Vec<bool>, NoMetadata>, Instant);
+/// A topic, its partitions' leaders, and the time.
+type Response = (Arc<str>, Result<Vec<Option<i32>>, NoMetadata>, Instant);
 
 /// The requests of one thread, which ends at the first without a response, or once nobody receives.
 struct Request {
@@ -82,7 +82,7 @@ pub(super) struct Layouts {
     /// `topic.metadata.refresh.interval.ms`.
     refresh_after: Duration,
     /// Each topic's latest response, and its time.
-    known: HashMap<Arc<str>, (Arc<[bool]>, Instant)>,
+    known: HashMap<Arc<str>, (Arc<[Option<i32>]>, Instant)>,
     wanted: BTreeSet<Arc<str>>,
     request: Option<Request>,
     timeout: Duration,
@@ -118,10 +118,10 @@ impl Layouts {
         {
             self.refresh(topic);
         }
-        let (has_leader, age) = known?;
+        let (leaders, age) = known?;
         (age < self.refresh_after.saturating_add(MAX_TIMEOUT)).then(|| Layout {
             partitioner: own.map_or(self.partitioner, Partitioner::named),
-            has_leader,
+            leaders,
         })
     }
 

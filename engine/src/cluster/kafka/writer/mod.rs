@@ -17,7 +17,7 @@
 //! partition's next owner processes them again.
 //!
 //! - `job`, `job_table`: the messages of one record; `routing`: their way into the queues; `outcomes`: what happens when they end
-//! - `topics`: the queues of each topic; `queue`: one partition's batches; `sending`: their way into librdkafka
+//! - `topics`: the queues of each topic; `queue`: one partition's batches; `room`: which may leave; `sending`: their way into librdkafka
 //! - `lanes`: lanes with a rejected output; `window`: the limit on in-flight bytes, which adapts to a quota
 //! - `purge`: the messages of partitions that move; `overdue`: late messages; `topic_ids`: recreated topics
 //!
@@ -38,6 +38,7 @@ mod overdue;
 mod producers;
 mod purge;
 mod queue;
+mod room;
 mod routing;
 mod sending;
 mod topic_ids;

@@ -125,6 +125,11 @@ impl Queue {
         !self.has_waiting() && self.batch.is_none()
     }
 
+    /// Returns the bytes of the messages that are not in flight.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
     #[inline]
     pub(super) fn cost(&self) -> usize {
         self.cost

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::queue::{Batch, Queue};
+use super::room::Room;
 use super::{JobTable, Writer};
 use crate::api::context::Shared;
 use crate::base::metrics::{OUTPUT_BATCHES_SPLIT, series};
@@ -125,31 +126,37 @@ impl Writer {
         }
     }
 
-    /// Begins batches while the window allows, for the queues that have waited longest first. Those that are nearly due come
+    /// Begins the batches for which there is room, for the queues that have waited longest first. Those that are nearly due come
     /// along, so that they share the pause.
     fn begin_batches(&mut self, now: Instant) -> Vec<usize> {
-        let mut capacity = self.window.capacity(self.in_flight_bytes(now));
+        let mut room = Room::new(self.window.capacity(self.in_flight_bytes(now)));
+        let busy = self
+            .active_queues()
+            .filter(|queue| queue.batch.is_some() && !queue.is_stalled(now));
+        busy.for_each(|queue| room.take(self.topics.leader_of(queue), 0));
         let soon = now + self.batching.linger / 2;
-        let queues = &mut self.topics.queues;
-        let due = self.topics.active.iter().copied().filter(|&key| {
-            let limit = if queues[key].not_before.is_some() {
+        let is_due = |key: &usize| {
+            let queue = &self.topics.queues[*key];
+            let limit = if queue.not_before.is_some() {
                 now
             } else {
                 soon
             };
-            queues[key]
-                .due_at(&self.batching)
-                .is_some_and(|at| at <= limit)
-        });
-        let mut keys = Vec::from_iter(due);
-        keys.sort_by_key(|&key| queues[key].sent_at());
+            queue.due_at(&self.batching).is_some_and(|at| at <= limit)
+        };
+        let mut keys = Vec::from_iter(self.topics.active.iter().copied().filter(is_due));
+        keys.sort_by_key(|&key| self.topics.queues[key].sent_at());
         keys.retain(|&key| {
-            let is_sent = capacity > 0;
-            if is_sent {
-                capacity = capacity
-                    .saturating_sub(queues[key].begin_batch(&self.batching, capacity, now).bytes);
-            }
-            is_sent
+            let leader = self.topics.leader_of(&self.topics.queues[key]);
+            let queue = &mut self.topics.queues[key];
+            let Some(capacity) = room.offer(leader, queue.waiting_bytes()) else {
+                return false;
+            };
+            room.take(
+                leader,
+                queue.begin_batch(&self.batching, capacity, now).bytes,
+            );
+            true
         });
         keys
     }

@@ -126,7 +126,7 @@ impl Topics {
                 let (count, queue) = (topic.partitions.len(), |at| {
                     &self.queues[topic.partitions[at]]
                 });
-                let is_offline = |at| !layout.has_leader(at) || queue(at).is_stalled(now);
+                let is_offline = |at| layout.leader(at).is_none() || queue(at).is_stalled(now);
                 if !queue(topic.sticky).is_filling(batching) || is_offline(topic.sticky) {
                     let in_turn = (1..=count).map(|step| (topic.sticky + step) % count);
                     let next = in_turn.min_by_key(|&at| (is_offline(at), queue(at).cost()));
@@ -135,6 +135,12 @@ impl Topics {
                 topic.partitions[topic.sticky]
             }
         }
+    }
+
+    /// Returns the broker that gets a queue's batches, as of the last metadata.
+    pub(super) fn leader_of(&self, queue: &Queue) -> Option<i32> {
+        let layout = self.topics[queue.topic].layout.as_ref()?;
+        layout.leader(queue.partition? as usize)
     }
 
     /// Adds a message to a queue. Returns the topic's name if the queue has to wait for its metadata from now on.
