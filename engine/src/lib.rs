@@ -82,7 +82,7 @@ pub use base::metrics;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::admin::{
-        all_groups, group_rights, topic_rights, topics_matching, topics_read_by,
+        all_groups, auto_create_topic, group_rights, topic_rights, topics_matching, topics_read_by,
     };
     #[cfg(feature = "serde")]
     pub use crate::engine::for_command::*;

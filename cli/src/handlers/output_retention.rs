@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use keyway::__private::{Retention, max_emission_age, max_output_age};
+use keyway::__private::{Retention, auto_create_topic, max_emission_age, max_output_age};
 use keyway::group::{Group, GroupError, OpenTransactions};
 use keyway::{Failure, Record};
 
@@ -57,8 +57,9 @@ enum Role {
 pub(crate) struct OutputRetention {
     connection: Connection,
     is_transactional: bool,
-    /// The admin client of each [`Role`].
-    admins: [OnceLock<Group>; 2],
+    admin: OnceLock<Group>,
+    /// The client that may auto-create a topic.
+    creator: OnceLock<Group>,
     topics: RwLock<HashMap<String, Arc<Lookup>>>,
 }
 
@@ -102,7 +103,8 @@ impl OutputRetention {
         Self {
             connection,
             is_transactional,
-            admins: Default::default(),
+            admin: OnceLock::new(),
+            creator: OnceLock::new(),
             topics: RwLock::default(),
         }
     }
@@ -169,8 +171,9 @@ impl OutputRetention {
 
     fn read(&self, topic: &str, role: Role) -> Result<Limits, String> {
         let text = |error: GroupError| error.to_string();
-        let admin = self.admin(role).map_err(text)?;
+        let admin = opened(&self.admin, || self.connection.clone()).map_err(text)?;
         if role == Role::Output && admin.partitions_of(topic).map_err(text)?.is_empty() {
+            self.auto_create(topic).map_err(text)?;
             return Err(
                 "it does not exist, or this user has no ACL for it. Create it, and grant Write"
                     .to_owned(),
@@ -183,20 +186,30 @@ impl OutputRetention {
         Ok(Limits::of(&configs, self.is_transactional))
     }
 
-    fn admin(&self, role: Role) -> Result<&Group, GroupError> {
+    /// The producer would let the broker create the topic, but gets no record before the check.
+    fn auto_create(&self, topic: &str) -> Result<(), GroupError> {
         const AUTO_CREATE: &str = "allow.auto.create.topics";
-        let slot = &self.admins[role as usize];
-        if let Some(admin) = slot.get() {
-            return Ok(admin);
-        }
-        let mut connection = self.connection.clone();
-        // The producer would let the broker create the topic, but gets no record before this check.
-        if role == Role::Output && connection.client.get(AUTO_CREATE).is_none() {
-            connection.client.set(AUTO_CREATE, "true");
-        }
-        let opened = connection.open(REQUEST_TIMEOUT, OpenTransactions::LookPast)?;
-        Ok(slot.get_or_init(|| opened))
+        let creator = opened(&self.creator, || {
+            let mut connection = self.connection.clone();
+            if connection.client.get(AUTO_CREATE).is_none() {
+                connection.client.set(AUTO_CREATE, "true");
+            }
+            connection
+        })?;
+        auto_create_topic(creator, topic)
     }
+}
+
+/// Returns the client in `slot`, which the first call opens.
+fn opened(
+    slot: &OnceLock<Group>,
+    connection: impl FnOnce() -> Connection,
+) -> Result<&Group, GroupError> {
+    if let Some(admin) = slot.get() {
+        return Ok(admin);
+    }
+    let admin = connection().open(REQUEST_TIMEOUT, OpenTransactions::LookPast)?;
+    Ok(slot.get_or_init(|| admin))
 }
 
 /// Returns `None` for a record without a timestamp, or from the future.

@@ -99,6 +99,17 @@ pub fn topic_rights(group: &Group, topic: &str) -> Result<Option<Rights>, GroupE
     })
 }
 
+/// Lets the broker create a missing topic, if the client has `allow.auto.create.topics`.
+///
+/// # Errors
+/// When the request times out.
+pub fn auto_create_topic(group: &Group, topic: &str) -> Result<(), GroupError> {
+    let topic = topic.to_owned();
+    group.query(CLUSTER, "a new topic", move |admin, remaining| {
+        admin.group().auto_create(&topic, remaining)
+    })
+}
+
 /// Returns the topics that an engine would read now with this name or [pattern](crate::Builder::topic_pattern),
 /// sorted. A pattern that [`Builder::build`](crate::Builder::build) rejects matches nothing.
 ///
