@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
@@ -20,6 +21,9 @@ use crate::login::Connection;
 const MIN_AGE: Duration = Duration::from_secs(60);
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long handlers wait for a missing topic. Their calls are repeated after that.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a topic's settings are used. It may be created or changed meanwhile.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -172,8 +176,7 @@ impl OutputRetention {
     fn read(&self, topic: &str, role: Role) -> Result<Limits, String> {
         let text = |error: GroupError| error.to_string();
         let admin = opened(&self.admin, || self.connection.clone()).map_err(text)?;
-        if role == Role::Output && admin.partitions_of(topic).map_err(text)?.is_empty() {
-            self.auto_create(topic).map_err(text)?;
+        if role == Role::Output && !self.exists_or_is_created(admin, topic).map_err(text)? {
             return Err(
                 "it does not exist, or this user has no ACL for it. Create it, and grant Write"
                     .to_owned(),
@@ -187,8 +190,12 @@ impl OutputRetention {
     }
 
     /// The producer would let the broker create the topic, but gets no record before the check.
-    fn auto_create(&self, topic: &str) -> Result<(), GroupError> {
+    fn exists_or_is_created(&self, admin: &Group, topic: &str) -> Result<bool, GroupError> {
         const AUTO_CREATE: &str = "allow.auto.create.topics";
+        let exists = || admin.partitions_of(topic).map(|all| !all.is_empty());
+        if exists()? {
+            return Ok(true);
+        }
         let creator = opened(&self.creator, || {
             let mut connection = self.connection.clone();
             if connection.client.get(AUTO_CREATE).is_none() {
@@ -196,7 +203,15 @@ impl OutputRetention {
             }
             connection
         })?;
-        auto_create_topic(creator, topic)
+        auto_create_topic(creator, topic)?;
+        let deadline = Instant::now() + CREATION_TIMEOUT;
+        while Instant::now() < deadline {
+            thread::sleep(CREATION_TIMEOUT / 20);
+            if exists()? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -144,6 +144,7 @@ fn old_record_lets_the_broker_create_the_topic() {
     let topics = Topics::without_output();
     let copied = topics.copy("");
     assert_eq!((copied.code, topics.old_copies()), (0, 1), "{copied:?}");
+    assert!(!copied.stderr.contains("does not exist"), "{copied:?}");
 }
 
 #[test]
