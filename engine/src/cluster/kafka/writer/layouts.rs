@@ -25,11 +25,14 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(8);
 /// The max number of known topics. Beyond that all are forgotten, which costs a request for each that is still used.
 const MAX_TOPICS: usize = 10_000;
 
+/// The id of each partition's leader.
+type Leaders = Arc<[Option<i32>]>;
+
 /// A topic's partitions, of which there is at least one, and how a message chooses among them.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     partitioner: Partitioner,
-    leaders: Arc<[Option<i32>]>,
+    leaders: Leaders,
 }
 
 /// Where a message goes.
@@ -82,7 +85,7 @@ pub(super) struct Layouts {
     /// `topic.metadata.refresh.interval.ms`.
     refresh_after: Duration,
     /// Each topic's latest response, and its time.
-    known: HashMap<Arc<str>, (Arc<[Option<i32>]>, Instant)>,
+    known: HashMap<Arc<str>, (Leaders, Instant)>,
     wanted: BTreeSet<Arc<str>>,
     request: Option<Request>,
     timeout: Duration,
