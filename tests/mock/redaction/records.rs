@@ -11,7 +11,7 @@ use keyway_tests::cluster::read_topic;
 use keyway_tests::{count, telemetry};
 
 use super::{assert_no_mark, assert_unmarked, marked};
-use crate::world::{Gate, OpenOnDrop, Run, World};
+use crate::world::{Run, World};
 
 const OUTPUT_TOPIC: &str = "out";
 const DEAD_LETTER_TOPIC: &str = "t.dead";
@@ -96,34 +96,29 @@ fn rejected_output_leaks_nothing() {
     }
 }
 
-/// Neither output reaches a broker: one is too large for librdkafka, and the other times out.
+/// Neither output is written: one is too large for librdkafka, and the other times out.
 #[test]
 fn client_side_send_error_leaks_nothing() {
     in_both_modes(|mode| {
         for (property, value) in [("message.max.bytes", "1000"), ("message.timeout.ms", "2")] {
             let late_messages = || telemetry::logged(&["_MSG_TIMED_OUT"]).len();
             let (world, before) = (world(1), late_messages());
-            let gate = Gate::default();
-            let _open = OpenOnDrop(gate.clone());
-            let handler_gate = gate.clone();
+            // librdkafka looks for expired messages once a second, so a slow broker could still acknowledge this one.
+            let faults = [MockFault::Disconnect; 1_000];
+            world.broker.fail_requests(MockRequest::Produce, &faults);
             let run = world.start(|builder| {
-                let builder = forwarding(builder).handler(move |record: &Record| {
-                    handler_gate.pass();
+                let builder = forwarding(builder).handler(|record: &Record| {
                     let output = Output::copy_of(record, OUTPUT_TOPIC).expect("readable headers");
                     output.value(marked("value").repeat(200))
                 });
                 mode(builder.property(property, value))
             });
-            run.until_status("a record at its handler", |status| status.running == 1);
-            let round_trip = |time| world.broker.set_round_trip(1, time).expect("a broker");
-            round_trip(Duration::from_millis(300));
-            gate.open();
             // A transaction whose messages time out is retried, without a failed attempt.
             run.until_status("a rejection", |status| {
                 status.sends_failed > 0 || late_messages() > before
             });
             assert_unmarked(&run);
-            round_trip(Duration::ZERO);
+            world.broker.clear_faults(MockRequest::Produce);
             run.engine.stop(Duration::from_secs(2));
             assert!(run.end().is_ok());
             assert_unmarked(&run);
