@@ -1,14 +1,13 @@
-//! A saga written by plain rdkafka producers, and two views of it while one order is stuck.
+//! A saga written by plain rdkafka producers, and a view of it while one order is stuck.
 //!
 //! ```sh
 //! cargo run --release --example saga
 //! ```
 //!
-//! Each request writes an order, its payment and its shipment, and then closes the order. Both views show the steps of a
-//! request in that order. One waits for whole stamps, so the stuck order blocks many other requests. The other follows
-//! lineages, and shows all of them.
+//! Each request writes an order, its payment and its shipment, and then closes the order. The view shows the steps of a
+//! request in that order. Each step names only its own request's earlier steps, so the stuck order blocks no other request.
 //!
-//! Exits with 1 if a view showed a step before the previous one.
+//! Exits with 1 if the view showed a step before the previous one.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -109,13 +108,12 @@ impl View {
         self: &Arc<Self>,
         client: ClientConfig,
         topics: &[Topic; 3],
-        causal: Causal,
     ) -> Result<Engine, Box<dyn Error>> {
         let view = Arc::clone(self);
         let builder = Keyway::builder(client)
             .topics(topics.iter().map(|topic| topic.name.as_str()))
             .retry(Retry::every(Duration::from_millis(200)))
-            .causal(causal)
+            .causal(Causal::default())
             .handler(move |record: &Record| view.show(record));
         Ok(builder.build()?.start()?)
     }
@@ -159,52 +157,27 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let producer: FutureProducer = client.create()?;
     try_join_all((0..REQUESTS).map(|order| request(&producer, &topics, order))).await?;
 
-    let views: [Arc<View>; 2] = Default::default();
-    let [by_stamp, by_lineage] = &views;
-    let member_of = |name: &str| {
-        let mut client = cluster.client();
-        client.set("group.id", format!("{}.{name}", cluster.group()));
-        client
-    };
-    let engines = [
-        by_stamp.start(member_of("stamps"), &topics, Causal::default())?,
-        by_lineage.start(
-            member_of("lineages"),
-            &topics,
-            Causal::default().follow_lineage(),
-        )?,
-    ];
+    let view = Arc::new(View::default());
+    let engine = view.start(cluster.client(), &topics)?;
     until("the other requests are shown", || {
-        let has_read = engines[0]
-            .status()
-            .causal
-            .as_ref()
-            .is_some_and(|it| it.held > 0);
-        has_read && by_lineage.finished_requests() == REQUESTS - 1
+        view.finished_requests() == REQUESTS - 1
     })
     .await?;
-    println!("While one of {REQUESTS} orders is stuck:");
     println!(
-        "  with stamps alone, {} requests are finished",
-        by_stamp.finished_requests()
-    );
-    println!(
-        "  with lineages, {} requests are finished",
-        by_lineage.finished_requests()
+        "While one of {REQUESTS} orders is stuck, {} requests are finished.",
+        view.finished_requests()
     );
 
-    for (view, engine) in views.iter().zip(engines) {
-        view.is_fixed.store(true, Relaxed);
-        until("all requests are shown", || {
-            view.finished_requests() == REQUESTS
-        })
-        .await?;
-        engine.drain(TIMEOUT);
-        engine.finished().await?;
-        if !view.lock().values().all(|steps| steps.is_sorted()) {
-            return Err("a step was shown before the previous one".into());
-        }
+    view.is_fixed.store(true, Relaxed);
+    until("all requests are shown", || {
+        view.finished_requests() == REQUESTS
+    })
+    .await?;
+    engine.drain(TIMEOUT);
+    engine.finished().await?;
+    if !view.lock().values().all(|steps| steps.is_sorted()) {
+        return Err("a step was shown before the previous one".into());
     }
-    println!("Both views have shown every request in order.");
+    println!("The view has shown every request in order.");
     cluster.clean_up().await
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::causal::{causal_case, coordinator_cases, requests_case, two_members_case};
+use self::causal::{causal_case, coordinator_cases, stamping_case};
 use self::outputs::{
     backlog_case, distant, distant_transactions_case, exactly_once_case, filter_case, fold_case,
     output_cases, output_latency_case, produce_costs_cases, replicated, restore_case,
@@ -36,8 +36,6 @@ pub enum Section {
     Sustained,
     /// Causal delivery compared with plain delivery.
     Causal,
-    /// Requests that span three topics, with stamps and with lineages.
-    Sagas,
     /// The requests of two causal members to the group coordinator.
     Coordinator,
     /// Batches of 50,000 records.
@@ -115,8 +113,8 @@ impl Case {
     pub fn seconds(&self) -> Option<u64> {
         match self.section {
             Section::Sustained => Some(10),
-            // A saga's backlog would take minutes without lineages.
-            Section::Sagas | Section::Coordinator => Some(5),
+            // A saga's backlog would take minutes with whole stamps.
+            Section::Coordinator => Some(5),
             Section::Java if !self.has_outputs() => Some(5),
             // A library may need minutes for all records. With skewed keys, the end of the backlog decides.
             Section::Libraries if !self.load.is_skewed() => Some(3),
@@ -201,21 +199,17 @@ pub fn all(records: u64) -> Vec<Case> {
             records,
         ),
         causal_case(
-            "causal-recent",
-            "8 causes, 2,000 records back: a backlog of two topics that name each other",
-            CauseKind::Recent,
-            records / 2,
+            "causal-lineages",
+            "questions, and their answers from an engine with `stamp_outputs`",
+            CauseKind::Lineages,
+            records,
         ),
         causal_case(
-            "causal-small-batches",
-            "the same in producer batches of 16 KiB",
-            CauseKind::RecentInSmallBatches,
-            records / 2,
+            "causal-whole-stamps",
+            "the same from a causal engine, with whole stamps",
+            CauseKind::WholeStamps,
+            records,
         ),
-        two_members_case(records / 5),
-        requests_case("chain", 3, 24, records / 50),
-        requests_case("saga", 4, 24, records / 50),
-        requests_case("saga", 4, 96, records / 15),
     ]);
     cases.extend(coordinator_cases(records));
     cases.extend([
@@ -226,6 +220,7 @@ pub fn all(records: u64) -> Vec<Case> {
     cases.extend(output_cases(records));
     cases.extend(output_cases(records).map(distant));
     cases.extend(varied_output_cases(records));
+    cases.push(stamping_case(records));
     cases.extend(output_cases(records / 2).map(replicated));
     cases.push(replicated(exactly_once_case(records / 2)));
     cases.extend(produce_costs_cases());

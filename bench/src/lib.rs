@@ -19,6 +19,7 @@ pub mod regression;
 pub mod report;
 pub mod rivals;
 pub mod rounds;
+pub mod saga;
 pub mod scheduling;
 mod service;
 pub mod sweep;

@@ -11,6 +11,7 @@ use keyway_bench::crash::Crash;
 use keyway_bench::footprint::Footprint;
 use keyway_bench::report::Report;
 use keyway_bench::rounds::{CaseResults, Plan};
+use keyway_bench::saga::Saga;
 use keyway_bench::scheduling::{Consumer, Scheduling};
 use keyway_bench::sweep::Sweep;
 use keyway_bench::{machine, markdown, plot, regression};
@@ -74,6 +75,8 @@ enum Command {
     Report(Report),
     /// Measures how backlogs and busy keys delay other records, beside plain per-key queues.
     Scheduling(Scheduling),
+    /// Runs a live saga of real engines, and measures the delay and the replay rate of a causal view.
+    Saga(Saga),
     /// Counts the records that are repeated or lost after a SIGKILL beside a stuck key, also with other libraries.
     Crash(Crash),
     /// Measures the bytes downloaded, peak memory and CPU over whole backlogs, beside a plain consumer.
@@ -102,6 +105,7 @@ fn main() -> ExitCode {
         Some(Command::Consume(consumer)) => consumer.run(),
         Some(Command::Scheduling(scheduling)) => scheduling.run().map(drop),
         Some(Command::Report(report)) => report.run(),
+        Some(Command::Saga(saga)) => saga.run(Cluster::start()).map(drop),
         Some(Command::Crash(crash)) => crash.run(Cluster::start()).map(drop),
         Some(Command::Sweep(sweep)) => sweep.run(Cluster::start()).map(drop),
         Some(Command::Footprint(footprint)) => footprint

@@ -9,7 +9,7 @@ use crate::rounds::CaseResults;
 
 impl Section {
     /// All sections, in the order of the tables and the plot.
-    pub(crate) const ALL: [Self; 21] = [
+    pub(crate) const ALL: [Self; 20] = [
         Section::Skewed,
         Section::Libraries,
         Section::NoOp,
@@ -18,7 +18,6 @@ impl Section {
         Section::Http,
         Section::Sustained,
         Section::Causal,
-        Section::Sagas,
         Section::Coordinator,
         Section::BulkSink,
         Section::LargeRecords,
@@ -45,7 +44,6 @@ impl Section {
             Section::Java => "Java's Parallel Consumer",
             Section::Latency => "Latency",
             Section::Causal => "Causal delivery",
-            Section::Sagas => "Sagas",
             Section::Coordinator => "Requests to the group coordinator",
             Section::BulkSink => "Bulk sinks",
             Section::LargeRecords => "Large records",
@@ -102,10 +100,6 @@ impl Section {
             }
             Section::Causal => {
                 "Two topics, key ordering, no-op handlers. Records that arrive before their causes wait for them."
-            }
-            Section::Sagas => {
-                "A backlog of orders, payments and shipments. In a saga, each shipment also closes its order. Handlers wait \
-                 5 to 20 ms, and 500 ms for 1 % of the records. The rate is that of five seconds after a warm-up."
             }
             Section::Coordinator => {
                 "Two causal members with default settings. A proxy on the same cores counts their OffsetCommit and OffsetFetch \

@@ -1,19 +1,18 @@
 //! The input topics. Each is filled once, when the first contender needs it.
 
+mod causes;
 mod live;
-mod saga;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use keyway::causality::{Causes, Channel, HEADER, Position, TopicId};
 use keyway_stages::changelog::Entry;
 use keyway_tests::benchmarks;
 use keyway_tests::cluster::{Cluster, send_blocking};
-use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde::{Deserialize, Serialize};
 
+pub use self::causes::CauseKind;
 pub(crate) use self::live::with_live_causes;
 use crate::contender::VALUE_BYTES;
 use crate::http;
@@ -23,9 +22,6 @@ pub const PARTITIONS: u64 = 8;
 
 /// The topic config of a changelog.
 pub const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
-
-/// The simulated lag of a sender: how many of the latest records it has not read yet.
-const SENDER_LAG: u64 = 2_000;
 
 /// The content of a case's topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -74,18 +70,18 @@ pub enum Load {
         /// The number of records.
         records: u64,
     },
-    /// Two topics with eight partitions each, filled alternately.
+    /// Two topics with eight partitions each.
     TwoTopics {
         /// Which causes the records list in their headers.
         causes: CauseKind,
         /// The number of records in both topics together.
         records: u64,
     },
-    /// Three topics with requests of several steps, whose records have stamps and lineages.
+    /// Three topics with requests of several steps, which real engines have written with whole stamps.
     Requests {
-        /// The records of a request: three in a chain, four in a saga.
-        steps: usize,
-        /// The number of records in all topics together, a multiple of `steps`.
+        /// True for chains of three steps, false for sagas.
+        one_way: bool,
+        /// The min number of records in all topics together.
         records: u64,
     },
     /// The changelog of a stage that has consumed its whole source topic: see [`create_fully_consumed`].
@@ -105,22 +101,6 @@ pub enum Load {
         /// The number of records that the contender produces.
         records: u64,
     },
-}
-
-/// Which causes the records list in their headers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum CauseKind {
-    /// No causes, and no header.
-    NoCauses,
-    /// The causes are the first record of each partition of the other topic. This measures decoding and checking the
-    /// header.
-    Past,
-    /// The causes are the other topic's latest offsets as of 2,000 records earlier, as is typical for
-    /// consume-transform-produce services.
-    Recent,
-    /// The same, in batches of 16 KiB as Java's producer writes them.
-    RecentInSmallBatches,
 }
 
 impl Load {
@@ -183,10 +163,10 @@ impl<'a> Topics<'a> {
                 keys,
                 records,
             } => fill_keyed_topic(self.cluster, partitions, keys, records),
-            Load::TwoTopics { causes, records } => {
-                fill_causal_topics(self.cluster, causes, records)
+            Load::TwoTopics { causes, records } => causes::fill(self.cluster, causes, records),
+            Load::Requests { one_way, records } => {
+                crate::saga::write_backlog(self.cluster, one_way, records)
             }
-            Load::Requests { steps, records } => saga::fill(self.cluster, steps, records),
             Load::SmallBatches { records } => fill_small_batches(self.cluster, records),
             Load::OneBusyPartition { records } => fill_one_partition(self.cluster, records),
             Load::RandomKeys { records } => fill_random_keys(self.cluster, records),
@@ -394,93 +374,4 @@ pub(crate) fn flush(producer: &BaseProducer) {
     // The first write to a thousand partitions takes a broker a while.
     let within = Duration::from_secs(600);
     producer.flush(within).expect("delivered");
-}
-
-fn fill_causal_topics(cluster: &Cluster, causes: CauseKind, records: u64) -> String {
-    const KEYS: u64 = 10_000;
-    let names = ["questions", "answers"].map(|name| create_empty(cluster, name, &[]));
-    let ids = [0, 1].map(|topic| cluster.topic_id(&names[topic]));
-    let mut producer = benchmarks::producer_config(cluster);
-    if causes == CauseKind::RecentInSmallBatches {
-        producer.set("batch.size", "16384");
-    }
-    let producer: BaseProducer = producer.create().expect("a producer");
-    for number in 0..records {
-        let (location, key, value) = (
-            RecordPosition::of(number),
-            key_of(number, KEYS),
-            value_of(number),
-        );
-        let mut record = BaseRecord::to(&names[location.topic])
-            .partition(location.partition as i32)
-            .key(&key)
-            .payload(&value);
-        if let Some(causes) = causes.of(number, ids) {
-            let stamp = causes.encode();
-            let header = Header {
-                key: HEADER,
-                value: Some(&stamp),
-            };
-            record = record.headers(OwnedHeaders::new().insert(header));
-        }
-        send_blocking(&producer, record);
-    }
-    flush(&producer);
-    names.join(",")
-}
-
-impl CauseKind {
-    /// Returns the causes of a record.
-    fn of(self, number: u64, ids: [TopicId; 2]) -> Option<Causes> {
-        let other = 1 - RecordPosition::of(number).topic;
-        match self {
-            CauseKind::NoCauses => None,
-            // The first records must not be causes of each other.
-            CauseKind::Past if number < 2 * PARTITIONS => Some(Causes::default()),
-            CauseKind::Past => Some(
-                (0..PARTITIONS)
-                    .map(|partition| cause(ids[other], partition, 0))
-                    .collect(),
-            ),
-            CauseKind::Recent | CauseKind::RecentInSmallBatches => {
-                Some(latest_causes(number, SENDER_LAG, ids))
-            }
-        }
-    }
-}
-
-/// Returns the other topic's latest offsets as of `lag` records before the one with this number.
-fn latest_causes(number: u64, lag: u64, ids: [TopicId; 2]) -> Causes {
-    let (other, end) = (
-        1 - RecordPosition::of(number).topic,
-        number.saturating_sub(lag),
-    );
-    (end.saturating_sub(2 * PARTITIONS)..end)
-        .map(RecordPosition::of)
-        .filter(|location| location.topic == other)
-        .map(|location| cause(ids[other], location.partition, location.offset))
-        .collect()
-}
-
-fn cause(topic: TopicId, partition: u64, offset: u64) -> (Channel, Position) {
-    let channel = Channel::new(topic, partition as u32).expect("the partition is valid");
-    let position = Position::new(offset as i64).expect("the offset is valid");
-    (channel, position)
-}
-
-/// A record's position. Topics alternate, and partitions are filled round-robin.
-struct RecordPosition {
-    topic: usize,
-    partition: u64,
-    offset: u64,
-}
-
-impl RecordPosition {
-    fn of(number: u64) -> Self {
-        Self {
-            topic: (number % 2) as usize,
-            partition: number / 2 % PARTITIONS,
-            offset: number / 2 / PARTITIONS,
-        }
-    }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::CausesView;
 use crate::causes::Causes;
 use crate::channel::{Channel, Position};
 use crate::error::CausesError;
@@ -60,11 +61,11 @@ impl CausalClock {
         }
     }
 
-    /// Makes the clock write a lineage ([`LINEAGE_HEADER`]) too, so that consumers which follow lineages wait only for the records that it
+    /// Makes the clock write a lineage ([`LINEAGE_HEADER`]) too, so that consumers wait only for the records that it
     /// observes or sends from now on, and for their ancestors. Use one such clock per request.
     ///
     /// This is a promise that your sends depend on nothing else. For what the clock knows already, or absorbs from a
-    /// clock without a lineage, consumers wait as under the stamp. Beyond 64 records the header is omitted.
+    /// clock without a lineage, consumers wait as under the stamp. Beyond 64 records, consumers wait for the oldest ones' whole partitions up to them.
     ///
     /// ```
     /// # mod keyway { pub use keyway_causal as causality; }
@@ -103,6 +104,16 @@ impl CausalClock {
         })
     }
 
+    /// Like [`Self::resume`], with the lineage header that was written beside the stamp, if it is usable.
+    #[doc(hidden)]
+    pub fn resume_with_lineage(stamp: &[u8], lineage: Option<&[u8]>) -> Result<Self, CausesError> {
+        let view = CausesView::parse(stamp)?;
+        Ok(Self {
+            lineage: lineage.and_then(|value| Lineage::decode(value, &view).ok()),
+            ..Self::resume(stamp)?
+        })
+    }
+
     /// Advances the clock with a received record, given its partition, offset and headers.
     ///
     /// # Errors
@@ -118,14 +129,16 @@ impl CausalClock {
         I: IntoIterator<Item = (N, Option<&'a [u8]>)>,
         N: AsRef<[u8]>,
     {
-        let causes = match &mut self.lineage {
-            None => find_causes(headers)?,
-            Some(lineage) => {
-                let headers = Vec::from_iter(headers);
-                lineage.add_input(channel, position, &headers)?;
-                find_causes(headers)?
+        // One pass over the headers finds both. A repeated lineage is ignored.
+        let (mut value, mut count) = (None, 0);
+        let causes = find_causes(headers.into_iter().inspect(|(name, found)| {
+            if name.as_ref() == LINEAGE_HEADER.as_bytes() {
+                (value, count) = (*found, count + 1);
             }
-        };
+        }))?;
+        if let Some(lineage) = &mut self.lineage {
+            lineage.add_parsed_input((channel, position), causes, value.filter(|_| count == 1));
+        }
         if let Some(causes) = causes {
             causes.merge_into(&mut self.frontier);
         }

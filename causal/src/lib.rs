@@ -7,6 +7,7 @@ mod cursor;
 mod error;
 mod gate;
 mod header;
+mod key_histories;
 mod lineage;
 mod sections;
 // check: soak
@@ -25,6 +26,7 @@ pub use gate::{
     GroupPartition, HeldRecord, LineageFallbacks, Reading, Scope, StampError, Whose,
 };
 pub use header::{HEADER, HeaderValue, ReservedHeader, find_causes, find_value, is_reserved};
+pub use key_histories::KeyHistories;
 pub use lineage::{Ancestor, LINEAGE_HEADER, Lineage, LineageError, LineageValue};
 pub use sections::sections_of;
 pub use shard::Shard;

@@ -8,7 +8,7 @@
 //! the stamp, so a lineage that was copied to a record with another stamp is recognized. Without a usable lineage the whole
 //! stamp applies, which is always safe.
 
-use std::collections::BTreeSet;
+use std::iter::{self, Peekable};
 
 use keyway_core::{Mutant, mutated};
 use thiserror::Error;
@@ -19,7 +19,7 @@ use crate::{Causes, CausesError, CausesView, Channel, Position, varint};
 /// The name of the lineage header. It is case-sensitive.
 pub const LINEAGE_HEADER: &str = "keyway.lineage";
 
-/// The max number of single records in a lineage. With more, the header is omitted.
+/// The max number of single records in a lineage. With more, the oldest become prefixes.
 const MAX_EXACT: usize = 64;
 
 const VERSION: u8 = 1;
@@ -35,9 +35,8 @@ const DISTANCE_BITS: u32 = 63;
 pub struct Lineage {
     /// In each partition, all records up to the offset.
     prefixes: Causes,
-    exact: BTreeSet<(Channel, Position)>,
-    /// True if ancestors are missing, because there were too many or an input's were unknown.
-    is_incomplete: bool,
+    /// Single records, sorted and distinct.
+    exact: Vec<(Channel, Position)>,
 }
 
 /// One entry of a [`Lineage`].
@@ -125,7 +124,7 @@ impl Lineage {
     fn decode_entries(bytes: &[u8], stamp: &CausesView<'_>) -> Option<Self> {
         let causes: Vec<_> = stamp.iter().collect();
         let (count, mut rest) = varint::read::<31>(bytes).ok()?;
-        let (mut prefixes, mut exact) = (Vec::new(), BTreeSet::new());
+        let (mut prefixes, mut exact) = (Vec::new(), Vec::new());
         // The loop stops at the end of the input, whatever count the input declares.
         for _ in 0..count {
             let (index, tail) = varint::read::<31>(rest).ok()?;
@@ -135,15 +134,12 @@ impl Lineage {
             let position = Position::new(highest.get() - i64::try_from(flagged >> 1).ok()?)?;
             if flagged & 1 == 1 && !mutated(Mutant::PrefixIsOneRecord) {
                 prefixes.push((channel, position));
-            } else if exact.insert((channel, position)) && exact.len() > MAX_EXACT {
+            } else if insert_sorted(&mut exact, (channel, position)) && exact.len() > MAX_EXACT {
                 return None;
             }
         }
-        rest.is_empty().then(|| Self {
-            prefixes: prefixes.into_iter().collect(),
-            exact,
-            is_incomplete: false,
-        })
+        let prefixes = prefixes.into_iter().collect();
+        rest.is_empty().then_some(Self { prefixes, exact })
     }
 
     /// Returns the entries: first the prefixes, then the single records, each sorted by partition and offset.
@@ -158,19 +154,6 @@ impl Lineage {
         })
     }
 
-    /// Returns a lineage that is never written.
-    pub fn unknown() -> Self {
-        Self {
-            is_incomplete: true,
-            ..Self::default()
-        }
-    }
-
-    /// Returns true if ancestors are missing, so that the lineage is never written.
-    pub fn is_incomplete(&self) -> bool {
-        self.is_incomplete
-    }
-
     /// Adds an input record and all its ancestors. Nearest ancestors alone would lose the order through a topic that a
     /// consumer does not read.
     ///
@@ -183,70 +166,132 @@ impl Lineage {
         headers: &[(N, Option<&[u8]>)],
     ) -> Result<(), CausesError> {
         let headers = || headers.iter().map(|(name, value)| (name, *value));
-        if let Some(stamp) = find_causes(headers())? {
-            match Self::find(headers(), &stamp) {
-                Ok(Some(_)) if mutated(Mutant::LineageNamesParentOnly) => {}
-                Ok(Some(inherited)) => self.inherit(&inherited, channel, position),
-                _ if mutated(Mutant::LineageDropsStamp) => {}
-                _ => _ = stamp.merge_into(&mut self.prefixes),
-            }
-        }
-        self.add_record(channel, position);
+        let stamp = find_causes(headers())?;
+        let value = Self::find_value(headers()).ok().flatten();
+        self.add_parsed_input((channel, position), stamp, value);
         Ok(())
     }
 
+    /// Like [`Self::add_input`], given the input's stamp and the value of its lineage header.
+    pub(crate) fn add_parsed_input(
+        &mut self,
+        (channel, position): (Channel, Position),
+        stamp: Option<CausesView<'_>>,
+        value: Option<&[u8]>,
+    ) {
+        if let Some(stamp) = stamp {
+            match value.and_then(|value| Self::decode(value, &stamp).ok()) {
+                Some(_) if mutated(Mutant::LineageNamesParentOnly) => {}
+                Some(inherited) => self.inherit(inherited, channel, position),
+                None if mutated(Mutant::LineageDropsStamp) => {}
+                None => _ = stamp.merge_into(&mut self.prefixes),
+            }
+        }
+        self.add_record(channel, position);
+    }
+
     /// Adds the ancestors of the record at `own` and `offset`.
-    fn inherit(&mut self, inherited: &Self, own: Channel, offset: Position) {
-        self.merge(inherited);
+    fn inherit(&mut self, mut inherited: Self, own: Channel, offset: Position) {
         // An entry at or above a record's own offset stands for all records before it.
-        let mut later = inherited.exact.range((own, offset)..=(own, Position::MAX));
-        if later.next().is_some() {
-            self.prefixes.merge(own, offset);
+        let mut exact = inherited.exact.iter();
+        if exact.any(|(channel, position)| *channel == own && *position >= offset) {
+            inherited.prefixes.merge(own, offset);
+        }
+        if self.len() == 0 {
+            *self = inherited;
+        } else {
+            self.merge(&inherited);
         }
     }
 
-    pub(crate) fn add_record(&mut self, channel: Channel, position: Position) {
-        if self.exact.len() < MAX_EXACT || self.exact.contains(&(channel, position)) {
-            self.exact.insert((channel, position));
-        } else {
-            self.is_incomplete |= !mutated(Mutant::LineageTruncated);
-        }
+    /// Adds a single record, without its ancestors.
+    pub fn add_record(&mut self, channel: Channel, position: Position) {
+        insert_sorted(&mut self.exact, (channel, position));
+        self.compact();
     }
 
     pub(crate) fn add_prefixes(&mut self, causes: &Causes) {
         self.prefixes.merge_all(causes);
+        self.compact();
     }
 
-    pub(crate) fn merge(&mut self, other: &Self) {
-        self.is_incomplete |= other.is_incomplete;
+    /// Adds all ancestors of another lineage.
+    pub fn merge(&mut self, other: &Self) {
+        self.exact.extend_from_slice(&other.exact);
+        // A stable sort merges two sorted runs in one pass.
+        self.exact.sort();
+        self.exact.dedup();
         self.add_prefixes(&other.prefixes);
-        for (channel, position) in &other.exact {
-            self.add_record(*channel, *position);
+    }
+
+    /// Returns the number of entries.
+    pub(crate) fn len(&self) -> usize {
+        self.prefixes.len() + self.exact.len()
+    }
+
+    /// Raises `causes` so that they cover all ancestors.
+    pub(crate) fn merge_into(&self, causes: &mut Causes) {
+        causes.merge_all(&self.prefixes);
+        for (channel, position) in &self.exact {
+            causes.merge(*channel, *position);
         }
     }
 
-    /// Returns the header for a record with this stamp, or `None` if it can't name all ancestors.
-    pub fn encode(&self, stamp: &[u8]) -> Option<Vec<u8>> {
-        if self.is_incomplete {
-            return None;
+    /// Removes the single records that a prefix covers, and turns the oldest of too many into prefixes.
+    ///
+    /// Offsets of different partitions can't be compared. So a record's age is its distance from the highest ancestor in its
+    /// partition. Waiting for an old prefix costs little, since it is usually complete.
+    fn compact(&mut self) {
+        self.remove_covered();
+        let excess = self.exact.len().saturating_sub(MAX_EXACT);
+        if excess == 0 {
+            return;
         }
-        let causes: Vec<_> = CausesView::parse(stamp).ok()?.iter().collect();
-        let mut entries = Vec::new();
-        for ancestor in self.ancestors() {
-            // The stamp lacks deleted and forgotten topics, so nothing waits for them in any case.
-            if let Ok(index) = causes.binary_search_by_key(&ancestor.channel, |cause| cause.0) {
-                let distance =
-                    u64::try_from(causes[index].1.get() - ancestor.position.get()).ok()?;
-                let flagged = distance << 1 | u64::from(ancestor.is_prefix);
-                entries.push((
-                    index as u64,
-                    (flagged >> DISTANCE_BITS == 0).then_some(flagged)?,
-                ));
+        let partitions = self.exact.chunk_by(|one, next| one.0 == next.0);
+        let mut by_age = Vec::from_iter(partitions.flat_map(|records| {
+            let highest = records[records.len() - 1].1.get();
+            records.iter().map(move |it| (it.1.get() - highest, *it))
+        }));
+        let (oldest, ..) = by_age.select_nth_unstable(excess);
+        for (_, record @ (channel, position)) in oldest.iter().copied() {
+            if mutated(Mutant::LineageTruncated) {
+                self.exact.retain(|other| *other != record);
+            } else {
+                self.prefixes.merge(channel, position);
+            }
+        }
+        self.remove_covered();
+    }
+
+    fn remove_covered(&mut self) {
+        if !self.prefixes.is_empty() {
+            self.exact
+                .retain(|(channel, position)| !self.prefixes.covers(*channel, *position));
+        }
+    }
+
+    /// Returns the header for a record with this stamp, or `None` if an ancestor is above the stamp or too far below it.
+    pub fn encode(&self, stamp: &[u8]) -> Option<Vec<u8>> {
+        let (mut prefixes, mut exact) = (
+            self.prefixes.iter().peekable(),
+            self.exact.iter().copied().peekable(),
+        );
+        let mut entries = Vec::with_capacity(self.len());
+        // All three are sorted by partition.
+        for (index, (channel, highest)) in (0..).zip(CausesView::parse(stamp).ok()?.iter()) {
+            let prefix = next_in(&mut prefixes, channel).map(|it| (it, true));
+            let records = iter::from_fn(|| next_in(&mut exact, channel)).map(|it| (it, false));
+            for (position, is_prefix) in records.chain(prefix) {
+                let distance = u64::try_from(highest.get() - position.get()).ok()?;
+                let flagged = distance << 1 | u64::from(is_prefix);
+                entries.push((index, (flagged >> DISTANCE_BITS == 0).then_some(flagged)?));
             }
         }
         entries.sort_unstable();
-        let mut value = vec![VERSION];
-        value.extend(binding_of(stamp));
+        let binding = binding_of(stamp);
+        let mut value = Vec::with_capacity(2 + binding.len() + 4 * entries.len());
+        value.push(VERSION);
+        value.extend(binding);
         varint::write(entries.len() as u64, &mut value);
         for (index, flagged) in entries {
             varint::write(index, &mut value);
@@ -254,6 +299,25 @@ impl Lineage {
         }
         Some(value)
     }
+}
+
+/// Takes the next of these sorted entries that is in the partition. Earlier ones are skipped: the stamp lacks deleted and
+/// forgotten topics, so nothing waits for them in any case.
+fn next_in(
+    entries: &mut Peekable<impl Iterator<Item = (Channel, Position)>>,
+    channel: Channel,
+) -> Option<Position> {
+    while entries.next_if(|it| it.0 < channel).is_some() {}
+    entries.next_if(|it| it.0 == channel).map(|it| it.1)
+}
+
+/// Inserts an item unless it is there. Returns true if it was not.
+fn insert_sorted<T: Ord>(items: &mut Vec<T>, item: T) -> bool {
+    let Err(index) = items.binary_search(&item) else {
+        return false;
+    };
+    items.insert(index, item);
+    true
 }
 
 /// Returns the FNV-1a 64 hash of a stamp.

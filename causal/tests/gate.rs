@@ -86,8 +86,13 @@ fn missing_shard_marks_next_shards_lossy() {
     let mut gate = gate(CausalConfig::default(), &[committed(1, 5, Rider::None)]);
     assign_partition(&mut gate, None, Rider::None);
     let lost = StampError::FrontierLost {
+        topic: "one".to_owned(),
         channel: channel(1, 1),
     };
+    let text = lost.to_string();
+    for words in ["one-1", "`stamp_outputs`", "`rebuild_lost_frontier`"] {
+        assert!(text.contains(words), "{text}");
+    }
     assert_eq!(gate.stamp(), Err(lost));
     assert!(next_committed_shard(&mut gate).is_lossy);
     // Incoming records still wait for their causes, even though a rider was lost.
@@ -333,6 +338,7 @@ fn decreased_commit_is_refetched() {
     assert_eq!(
         gate.take_stop(),
         Some(CausalStop::CommittedWentDown {
+            topic: "one".to_owned(),
             channel: other,
             from: 10,
             to: -1,

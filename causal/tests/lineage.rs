@@ -195,16 +195,18 @@ fn knowledge_without_lineage_becomes_prefixes() {
 }
 
 #[test]
-fn more_than_64_records_omit_the_header() {
+fn oldest_of_more_than_64_records_become_prefixes() {
     let mut clock = CausalClock::new().with_lineage();
+    // This one has the lowest offset, but is the latest of its partition.
+    clock.record_sent(at(1, 0).0, at(1, 0).1);
     for count in 1..=70 {
         let (channel, position) = at(0, count);
         clock.record_sent(channel, position);
         clock.record_sent(channel, position);
-        let found = entries(&written_by(&clock))
-            .unwrap()
-            .map(|all| all.len() as i64);
-        assert_eq!(found, Some(count).filter(|count| *count <= 64));
+        let prefix = (count > 63).then_some((0, count - 63, true));
+        let exact = (1.max(count - 62)..=count).map(|offset| (0, offset, false));
+        let expected = prefix.into_iter().chain(exact).chain([(1, 0, false)]);
+        assert_eq!(entries(&written_by(&clock)), Ok(Some(expected.collect())));
     }
 }
 

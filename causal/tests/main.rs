@@ -7,6 +7,7 @@ mod causes;
 mod common;
 mod gate;
 mod header;
+mod key_histories;
 mod lineage;
 mod mutations;
 mod properties;

@@ -144,3 +144,12 @@ fn manual_code_is_compiled_as_shown() {
     }
     assert!(problems.is_empty(), "{problems:#?}");
 }
+
+#[test]
+fn manual_shows_the_tested_causal_services() {
+    let tested = include_str!("../../engine/tests/behaviour/causal_readme/services.rs")
+        .replace("pub(crate) ", "");
+    let code = &tested[tested.find("use keyway").unwrap()..];
+    assert!(include_str!("../../README.md").contains(code));
+    assert!(include_str!("../../docs/causal.md").contains(code));
+}

@@ -81,7 +81,8 @@ impl Application {
     /// Enables causal delivery for all stages: each record that they send lists its causes, and a message waits for
     /// those of its causes that its stage reads. Default: off.
     ///
-    /// [`Causal::write_lineage`] applies only to stages without folds and ticks.
+    /// Each stage chooses what its emissions depend on: their message, as with [`Causal::write_lineage`], or in a stage with a
+    /// fold also its key's earlier messages, as with [`Causal::per_key`]. With ticks, it is all that the member has read.
     pub fn causal(mut self, causal: Causal) -> Self {
         self.causal = Some(causal);
         self

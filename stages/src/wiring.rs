@@ -7,8 +7,8 @@
 use std::sync::{Arc, OnceLock};
 
 use keyway::__private::{
-    Sequencing, UpstreamGroup, declare_fold, honour_key_offsets, sequence, set_partitioner,
-    without_lineage,
+    OutputCauses, Sequencing, UpstreamGroup, declare_fold, honour_key_offsets, sequence,
+    set_output_causes, set_partitioner,
 };
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
@@ -118,13 +118,7 @@ impl Wiring {
         for change in &stage.settings {
             builder = change(builder);
         }
-        if !stage
-            .sources
-            .iter()
-            .all(|(_, logic)| matches!(logic, Logic::Handler(_)))
-        {
-            builder = without_lineage(builder);
-        }
+        builder = set_output_causes(builder, output_causes(stage));
         let merged_topics = Vec::from_iter(
             stage
                 .merged_sources()
@@ -310,6 +304,18 @@ impl Wiring {
 
     pub(crate) fn restores(&self) -> impl Iterator<Item = Restore> {
         self.folds().flat_map(Fold::restores)
+    }
+}
+
+/// Returns what a stage's emissions depend on. Its logic is pure, so it sees only a message and that key's state.
+fn output_causes(stage: &Stage) -> OutputCauses {
+    let mut logics = stage.sources.iter().map(|(_, logic)| logic);
+    if logics.any(|logic| matches!(logic, Logic::Ticks { .. })) {
+        OutputCauses::Member
+    } else if stage.folds().next().is_some() {
+        OutputCauses::Key
+    } else {
+        OutputCauses::Input
     }
 }
 

@@ -12,7 +12,7 @@
 //! | `pipelining` | keys that run ahead of their outputs, under rejected outputs, timeouts, a broker's restart and SIGKILLs |
 //! | `outages` | members that can't write or are cut off, while others join and leave (short tests, and a long one on three brokers) |
 //! | `stream_time` | the README's rider supplier through SIGKILLs, rebalances and idle restarts |
-//! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced, in both scopes and commit modes. One member on a backlog: two SIGKILLs |
+//! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced, in both scopes and commit modes. Senders with `per_key` beside their reader. One member on a backlog: two SIGKILLs |
 //! | `folds` | a fold of `keyway-stages`: killed at each crash point, and rebalanced during a restore (short tests, and a long one that is ignored by default) |
 //! | `recipes` | re-keying, copying, the manual's join and wakes of `keyway-stages`, on a backlog: two SIGKILLs each |
 //! | `deferred_keys` | members with deferred keys, killed while those fail and while they catch up: plain, in transactions, and with a fold |

@@ -179,7 +179,7 @@ fn exporters_have_all_metrics_per_engine() {
             let mut engine = in_memory_engine(|builder| {
                 builder
                     .metric_label("engine", name)
-                    .causal(Causal::default().follow_lineage())
+                    .causal(Causal::default())
                     .handler(|_: &Record| ())
             });
             engine

@@ -1,7 +1,8 @@
-//! The cases of causal delivery.
+//! The cases of causal delivery. The live saga is in [`crate::saga`].
 
 use std::time::Duration;
 
+use super::outputs::output_cases;
 use super::{Case, Section, Setup};
 use crate::contender::{Contender, Work};
 use crate::topics::{CauseKind, Load};
@@ -20,85 +21,66 @@ pub(super) fn causal_case(name: &str, title: &str, causes: CauseKind, records: u
     }
 }
 
-pub(super) fn two_members_case(records: u64) -> Case {
+/// Creates the case that shows what stamping costs a sender.
+pub(super) fn stamping_case(records: u64) -> Case {
+    let [even, ..] = output_cases(records);
     Case {
+        name: "outputs-stamped".to_owned(),
+        title: "10,000 keys, with and without stamps".to_owned(),
         contenders: vec![
-            Contender::Causal,
-            Contender::CausalPair,
-            Contender::Copartitioned,
-            Contender::CopartitionedPair,
+            Contender::AtLeastOnce,
+            Contender::StampOutputs,
+            Contender::PerKey,
         ],
-        ..causal_case(
-            "causal-two-members",
-            "the same causes, with one and two members",
-            CauseKind::Recent,
-            records,
-        )
-    }
-}
-
-/// Two members share `at_once` handlers.
-pub(super) fn requests_case(shape: &str, steps: usize, at_once: u32, records: u64) -> Case {
-    let records = records - records % steps as u64;
-    Case {
-        name: format!("{shape}-{at_once}"),
-        title: format!("a {shape}, {at_once} at once"),
-        section: Section::Sagas,
-        load: Load::Requests { steps, records },
-        work: Work::Uneven,
-        at_once: Some(at_once / 2),
-        round_trip: Duration::ZERO,
-        setup: Setup::default(),
-        contenders: vec![
-            Contender::KeyPair,
-            Contender::CausalPair,
-            Contender::LineagePair,
-        ],
+        ..even
     }
 }
 
 /// Creates the cases that count requests. They have their own rows, since the proxy slows a fast consumer down.
-pub(super) fn coordinator_cases(records: u64) -> [Case; 5] {
-    let counted = |name: &str, title: &str, case: Case| Case {
+pub(super) fn coordinator_cases(records: u64) -> [Case; 4] {
+    let counted = |name: &str, title: &str, load, work| Case {
         name: format!("coordinator-{name}"),
         title: title.to_owned(),
         section: Section::Coordinator,
+        load,
+        work,
+        at_once: (work == Work::Uneven).then_some(12),
+        round_trip: Duration::ZERO,
+        setup: Setup::default(),
         contenders: vec![Contender::CausalPair],
-        ..case
     };
-    let live = |is_stuck| Case {
-        load: Load::LiveCauses {
-            is_stuck,
-            records: u32::MAX.into(),
-        },
-        work: Work::Http(0),
-        ..two_members_case(records)
+    let requests = |one_way| Load::Requests {
+        one_way,
+        records: records / 100,
+    };
+    let live = |is_stuck| Load::LiveCauses {
+        is_stuck,
+        records: u32::MAX.into(),
     };
     [
         counted(
-            "backlog",
-            "a backlog of two topics that name each other",
-            two_members_case(records / 2),
-        ),
-        counted(
             "chain",
-            "a backlog of chains, 24 at once",
-            requests_case("chain", 3, 24, records / 50),
+            "a backlog of one-way chains with whole stamps, 24 at once",
+            requests(true),
+            Work::Uneven,
         ),
         counted(
             "saga",
-            "a backlog of sagas, 24 at once",
-            requests_case("saga", 4, 24, records / 50),
+            "a backlog of sagas with whole stamps, 24 at once",
+            requests(false),
+            Work::Uneven,
         ),
         counted(
             "stuck",
             "1,000 live records a second, of which half wait for a stuck cause",
             live(true),
+            Work::Http(0),
         ),
         counted(
             "live",
             "1,000 live records a second in two topics that name each other",
             live(false),
+            Work::Http(0),
         ),
     ]
 }

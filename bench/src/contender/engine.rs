@@ -12,7 +12,7 @@ use rdkafka::consumer::BaseConsumer;
 
 use super::{Contender, Measurement, Task, Work, loops, meter, sink};
 use crate::committed::committed_records;
-use crate::topics::PARTITIONS;
+use crate::saga::start_pair;
 
 /// The transaction interval of all contenders.
 pub(super) const TRANSACTION_INTERVAL: Duration = Duration::from_millis(100);
@@ -56,17 +56,12 @@ pub(super) fn run(task: &Task) -> Measurement {
         Contender::Ledger => builder.remember_failures(),
         Contender::SingleTask => builder.single_task(),
         Contender::Causal | Contender::CausalPair => builder.causal(Causal::default()),
-        Contender::LineagePair => builder.causal(Causal::default().follow_lineage()),
-        Contender::Copartitioned | Contender::CopartitionedPair => {
-            builder.causal(Causal::default().copartitioned())
-        }
+        Contender::StampOutputs => builder.stamp_outputs(),
+        Contender::PerKey => builder.causal(Causal::default().per_key()),
         _ => builder,
     };
     let (engine, second) = match task.contender {
-        Contender::KeyPair
-        | Contender::CausalPair
-        | Contender::LineagePair
-        | Contender::CopartitionedPair => {
+        Contender::CausalPair => {
             let [first, second] = start_pair(builder, task.topic.split(',').count());
             (first, Some(second))
         }
@@ -101,24 +96,6 @@ pub(super) fn run(task: &Task) -> Measurement {
 
 fn start(keyway: Keyway) -> Engine {
     keyway.start().expect("started")
-}
-
-/// Starts two members, which handle no record until each has half of the partitions of the topics.
-fn start_pair(builder: Builder, topics: usize) -> [Engine; 2] {
-    let builder = builder.property("heartbeat.interval.ms", "300");
-    let keyway = builder.build().expect("the configuration is valid");
-    let pair = [keyway.clone(), keyway].map(|keyway| {
-        let engine = start(keyway);
-        engine.pause_all();
-        engine
-    });
-    let has_half =
-        |engine: &Engine| engine.status().partitions.len() == topics * PARTITIONS as usize / 2;
-    wait::until("an even assignment", COMMIT_TIMEOUT, || {
-        pair.iter().all(has_half).then_some(())
-    });
-    pair.iter().for_each(Engine::resume_all);
-    pair
 }
 
 /// Waits until this many records are handled and committed, and returns the measurement.

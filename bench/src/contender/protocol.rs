@@ -74,18 +74,14 @@ pub enum Contender {
     Causal,
     /// Two members with causal delivery.
     CausalPair,
-    /// Two members without causal delivery.
-    KeyPair,
-    /// Two members that follow lineages.
-    LineagePair,
-    /// Keyway with causal delivery in the co-partitioned scope.
-    Copartitioned,
-    /// Two members in the co-partitioned scope.
-    CopartitionedPair,
     /// Keyway with an output for each record, in transactions.
     Transactional,
     /// Keyway with an output for each record, at least once.
     AtLeastOnce,
+    /// The same with `stamp_outputs`.
+    StampOutputs,
+    /// The same with causal delivery and `per_key`.
+    PerKey,
     /// Keyway with a batch handler that flushes 50,000 records.
     Sink,
     /// A stage that changes its key's state and has an output for each record.
@@ -134,10 +130,8 @@ impl Contender {
             Contender::Unordered => "Keyway, unordered",
             Contender::Causal => "Keyway, causal delivery",
             Contender::CausalPair => "Keyway, causal delivery, two members",
-            Contender::KeyPair => "Keyway, key order, two members",
-            Contender::LineagePair => "Keyway, `follow_lineage`, two members",
-            Contender::Copartitioned => "Keyway, `copartitioned`",
-            Contender::CopartitionedPair => "Keyway, `copartitioned`, two members",
+            Contender::StampOutputs => "Keyway, `stamp_outputs`",
+            Contender::PerKey => "Keyway, `per_key`",
             Contender::Transactional => "Keyway, transactions",
             Contender::Fold => "a fold with an output",
             Contender::StateOnly => "a fold without",

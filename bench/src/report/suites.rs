@@ -18,6 +18,7 @@ use crate::crash::Crash;
 use crate::footprint::Footprint;
 use crate::libraries;
 use crate::rounds::{CaseResults, Plan};
+use crate::saga::Saga;
 use crate::scheduling::Scheduling;
 use crate::sweep::Sweep;
 
@@ -159,19 +160,42 @@ fn transactions(results: &mut Results) -> SuiteResult {
 }
 
 fn causal(results: &mut Results) -> SuiteResult {
+    let names = ["causal-past", "causal-lineages", "causal-whole-stamps"];
     let cases = [
-        select(3_200_000, &["causal-past"]),
-        select(6_400_000, &["causal-recent", "causal-two-members"]),
+        select(3_200_000, &names),
+        select(2_000_000, &["outputs-stamped"]),
     ];
     compare(results, cases.concat(), 3)
 }
 
-/// Timers set the pace, so rounds differ little.
+/// Timers set the pace, so three sequences of runs share the cores.
 fn sagas(results: &mut Results) -> SuiteResult {
-    compare(results, select(1_000_000, &["chain-24", "saga-24"]), 2)
+    let sequences = [
+        &["--senders stamp-outputs --seconds 600"][..],
+        &["--senders per-key --seconds 600"],
+        &[
+            "--senders whole-stamps --rate 40 --slow-percent 0 --seconds 120",
+            "--senders whole-stamps --rate 150 --slow-percent 0 --seconds 120",
+            "--senders whole-stamps --seconds 90",
+            "--senders whole-stamps --seconds 60 --one-way",
+        ],
+    ];
+    let run = |arguments: &&str| {
+        Saga::parse_from(["saga"].into_iter().chain(arguments.split(' '))).run(Cluster::start())
+    };
+    let rows: Result<Vec<Vec<_>>, String> = thread::scope(|scope| {
+        let running = sequences.map(|runs| scope.spawn(move || runs.iter().map(run).collect()));
+        let ended = running.map(|sequence| sequence.join().expect("no panic"));
+        ended.into_iter().collect()
+    });
+    let rows = Vec::from_iter(rows?.into_iter().flatten());
+    results
+        .scenarios
+        .insert("sagas".to_owned(), serde_json::to_value(rows)?);
+    Ok(())
 }
 
-/// Timers set the request rates too.
+/// Timers set the request rates, so one round is enough.
 fn coordinator(results: &mut Results) -> SuiteResult {
     compare(results, of_section(Section::Coordinator), 1)
 }

@@ -11,7 +11,8 @@ use keyway_tests::cluster::{Cluster, send_blocking};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord};
 
-use super::{RecordPosition, create_empty, flush, key_of, latest_causes};
+use super::causes::{RecordPosition, latest_causes};
+use super::{create_empty, flush, key_of};
 use crate::http;
 use crate::service::RecordingService;
 

@@ -4,7 +4,7 @@ use keyway_core::{Admission, IsComplete, Mutant, mutated};
 use keyway_offsets::Offset;
 
 use super::channels::HeaderUpdate;
-use super::dependency::Dependency;
+use super::dependency::{Dependency, Needs};
 use super::waiting::Record;
 use super::{CausalGate, CausalStop};
 use crate::{Causes, CausesError, CausesView, Channel, HeaderValue, LineageValue, Position};
@@ -39,7 +39,12 @@ impl CausalGate {
         payload: &impl CarriesCauses,
         is_complete: IsComplete<'_>,
     ) -> Admission {
-        let causes = match self.read_header(channel, record.1, payload.causes()) {
+        let value = payload.causes();
+        match value {
+            Ok(None) => self.stamps_seen.record_unstamped(channel.topic()),
+            _ => self.stamps_seen.record_stamped(),
+        }
+        let causes = match self.read_header(channel, record.1, value) {
             Ok(Some(causes)) => causes,
             Ok(None) => return Admission::Ready,
             Err(Rejected) => {
@@ -53,6 +58,10 @@ impl CausalGate {
         }
         self.apply_mutants(&causes);
         let dependencies = self.unmet((channel, record.1), &causes, payload, is_complete);
+        if dependencies.iter().any(|it| it.needs == Needs::Prefix) {
+            self.stamps_seen
+                .record_prefix_wait(channel.topic(), &causes);
+        }
         if self.channels.hold(record, dependencies) {
             return Admission::Held;
         }
@@ -68,9 +77,6 @@ impl CausalGate {
         is_complete: IsComplete<'_>,
     ) -> Vec<Dependency> {
         let dependencies = self.merge_and_compare(at, causes);
-        if !self.follows_lineage() {
-            return dependencies;
-        }
         self.apply_lineage(at, dependencies, causes, payload.lineage(), is_complete)
     }
 
@@ -105,6 +111,7 @@ impl CausalGate {
             Ok(None) => return Ok(None),
             Ok(Some(value)) if value.len() > budget => {
                 self.request_stop(CausalStop::HeaderTooLarge {
+                    topic: self.shown_topic(channel.topic()),
                     channel,
                     offset: offset.get(),
                     bytes: value.len(),
@@ -139,6 +146,7 @@ impl CausalGate {
             return Ok(());
         }
         self.request_stop(CausalStop::Undecodable {
+            topic: record.0,
             channel,
             offset: offset.get(),
             fault,
@@ -175,8 +183,29 @@ impl CausalGate {
         dependencies
     }
 
-    /// Merges the causes of a skipped record into the member's vector clock (the frontier).
-    pub(super) fn merge(&mut self, causes: &CausesView<'_>) {
+    /// Learns the causes of a record that an earlier owner has completed.
+    pub(super) fn on_skipped(
+        &mut self,
+        (channel, offset): (Channel, Offset),
+        payload: &impl CarriesCauses,
+    ) {
+        let value = payload.causes();
+        if let Ok(Some(causes)) = self.read_header(channel, offset, value) {
+            self.merge(&causes);
+            if self.config.scope.is_copartitioned || payload.lineage() != Ok(None) {
+                self.store_out_of_scope(causes.iter());
+            }
+        }
+        if let Ok(Some(value)) = value {
+            self.stamps_seen.record_stamped();
+            if let Some(histories) = &self.key_histories {
+                histories.raise_floor(&Causes::decode(value).unwrap_or_default());
+            }
+        }
+    }
+
+    /// Merges causes into the member's vector clock (the frontier).
+    fn merge(&mut self, causes: &CausesView<'_>) {
         let mut frontier_grew = false;
         for group in causes.topics() {
             let is_gated = self.channels.is_gated(group.topic());
@@ -187,14 +216,10 @@ impl CausalGate {
         if frontier_grew {
             self.check_header_size();
         }
-        self.store_out_of_scope(causes.iter());
     }
 
-    /// Stores the causes in consumed partitions that are not known to be complete, if records may have run before them.
+    /// Stores the causes in consumed partitions that are not known to be complete, since records may have run before them.
     pub(super) fn store_out_of_scope(&mut self, causes: impl Iterator<Item = (Channel, Position)>) {
-        if !self.config.scope.is_copartitioned && !self.follows_lineage() {
-            return;
-        }
         for (channel, position) in causes {
             if self.channels.record_out_of_scope(channel, position) {
                 self.frontier.store_out_of_scope(channel, position);

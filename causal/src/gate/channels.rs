@@ -163,6 +163,10 @@ impl Channels {
         Some(topic.settled_below(channel.partition()))
     }
 
+    pub(super) fn has_narrowed(&self) -> bool {
+        self.has_narrowed
+    }
+
     /// Returns the waiting records.
     pub(super) fn waiting(&self) -> &Waiting {
         &self.waiting

@@ -44,13 +44,13 @@ impl Commits {
     /// refetched.
     ///
     /// # Errors
-    /// If the refetched offset is still lower than the known one.
+    /// The known offset, if the refetched one is still lower.
     fn check(
         &mut self,
         channel: Channel,
         committed: Option<Offset>,
         reading: Reading,
-    ) -> Result<bool, CausalStop> {
+    ) -> Result<bool, Option<Offset>> {
         let before = self.get(channel);
         if before <= committed {
             self.suspects.remove(&channel);
@@ -61,11 +61,7 @@ impl Commits {
                 self.suspects.insert(channel);
                 Ok(false)
             }
-            Reading::Again => Err(CausalStop::CommittedWentDown {
-                channel,
-                from: before.map_or(-1, Offset::get),
-                to: committed.map_or(-1, Offset::get),
-            }),
+            Reading::Again => Err(before),
         }
     }
 }
@@ -108,8 +104,13 @@ impl CausalGate {
         match self.commits.check(channel, committed, reading) {
             Ok(true) => {}
             Ok(false) => return false,
-            Err(stop) => {
-                self.request_stop(stop);
+            Err(before) => {
+                self.request_stop(CausalStop::CommittedWentDown {
+                    topic: self.shown_topic(channel.topic()),
+                    channel,
+                    from: before.map_or(-1, Offset::get),
+                    to: committed.map_or(-1, Offset::get),
+                });
                 return false;
             }
         }

@@ -21,14 +21,11 @@ pub struct CausalConfig {
     pub undecodable_accepted: BTreeSet<(String, u32, i64)>,
 }
 
-/// Which of its causes a record waits for: by default all. The others stay in the frontier, so stamps are always complete.
+/// Which of its causes a record waits for: by default all of its ancestors. The others stay in the frontier, so stamps are always complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
     /// Only for those in partitions with its own number.
     pub is_copartitioned: bool,
-    /// Only for its ancestors, if it has a usable [`Lineage`](crate::Lineage). The gate then needs other members' hole maps:
-    /// [`CausalGate::foreign_map`](super::CausalGate::foreign_map).
-    pub follows_lineage: bool,
 }
 
 /// The default of [`CausalConfig::causes_budget`].

@@ -52,7 +52,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
 
     fn read_below(&mut self, slot: PartitionSlot, next: Offset) {
         if let Some(channel) = self
-            .tracked_channel(slot)
+            .channel(slot)
             .filter(|_| !mutated(Mutant::CompactedAncestorAwaited))
         {
             self.channels.record_read(channel, next);
@@ -71,10 +71,8 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         if mutated(Mutant::SkippedNotMerged) {
             return;
         }
-        if let Some(channel) = self.channel(slot)
-            && let Ok(Some(causes)) = self.read_header(channel, offset, payload.causes())
-        {
-            self.merge(&causes);
+        if let Some(channel) = self.channel(slot) {
+            self.on_skipped((channel, offset), payload);
         }
     }
 
@@ -102,6 +100,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         }
         self.channels.set_owner(channel, Some(slot));
         self.channels.settle_below(channel, base);
+        self.raise_floor();
     }
 
     fn ended(&mut self, slot: PartitionSlot) {
@@ -141,7 +140,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
 
     fn completed(&mut self, slot: PartitionSlot, offset: Offset) {
         self.frontier.completed(slot, offset);
-        if let Some(channel) = self.tracked_channel(slot) {
+        if let Some(channel) = self.channel(slot) {
             self.channels.record_completed(channel, offset);
         }
         if let (true, Some(channel)) = (mutated(Mutant::GateByMembership), self.channel(slot)) {
@@ -174,6 +173,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
     }
 
     fn rider(&mut self, slot: PartitionSlot) -> Option<Vec<u8>> {
+        self.shrink_shard_if_full(slot);
         let is_lossy = self.losses.first().is_some() && !self.config.accept_lost_frontier;
         self.frontier.shard(slot, is_lossy)
     }
@@ -195,6 +195,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
             None => true,
             Some((channel, bytes)) => {
                 self.request_stop(CausalStop::ShardTooLarge {
+                    topic: self.shown_topic(channel.topic()),
                     channel,
                     bytes,
                     budget: capacity,

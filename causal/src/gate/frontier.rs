@@ -80,6 +80,13 @@ impl Frontier {
         if let Some(stamp) = &self.stamp {
             return Arc::clone(stamp);
         }
+        let stamp: Arc<[u8]> = self.everything_seen().encode().into();
+        self.stamp = Some(Arc::clone(&stamp));
+        stamp
+    }
+
+    /// Returns the frontier, with the records that have started here.
+    pub(super) fn everything_seen(&mut self) -> &Causes {
         for owned in self.slots.iter().flatten() {
             let seen = match owned.started {
                 _ if mutated(Mutant::StampWithoutRunning) => owned.shard.highest_complete,
@@ -90,9 +97,7 @@ impl Frontier {
                 self.known.merge(owned.channel, position);
             }
         }
-        let stamp: Arc<[u8]> = self.known.encode().into();
-        self.stamp = Some(Arc::clone(&stamp));
-        stamp
+        &self.known
     }
 
     /// Returns the number of partitions in the frontier, and the size of its causes header in bytes.
@@ -100,7 +105,7 @@ impl Frontier {
         (self.known.len(), self.known.encoded_len())
     }
 
-    /// Returns true if a shard of `budget` bytes could store the whole frontier, with space left for a hole map. Entries
+    /// Returns true if a shard of `budget` bytes could store the whole frontier. Entries
     /// move between shards with their partitions, so any shard may have to take them all.
     pub(super) fn fits_one_shard(&self, budget: usize) -> bool {
         let topics = self.known.topics().len();
@@ -307,6 +312,26 @@ impl Frontier {
     /// Ignores a topic's entries from now on, unless the group consumes it.
     pub(super) fn ignore_topic(&mut self, topic: TopicId) {
         self.forgotten.insert(topic);
+    }
+
+    /// Removes the entries that `is_unneeded` selects from a partition's shard. They stay in the frontier.
+    pub(super) fn remove_from_shard(
+        &mut self,
+        slot: PartitionSlot,
+        is_unneeded: impl Fn(Channel, Position) -> bool,
+    ) {
+        self.out_of_scope
+            .retain(|channel, position| !is_unneeded(channel, position));
+        let Some(owned) = self.slots.get_mut(slot.index()).and_then(Option::as_mut) else {
+            return;
+        };
+        owned.shard.learned.retain(|channel, position| {
+            let is_removed = is_unneeded(channel, position);
+            if is_removed && self.shard_of_channel.get(&channel) == Some(&slot) {
+                self.shard_of_channel.remove(&channel);
+            }
+            !is_removed
+        });
     }
 
     /// Removes the offsets of other topics from all shards, because they don't fit. They stay in the frontier.

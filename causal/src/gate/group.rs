@@ -95,6 +95,9 @@ impl CausalGate {
                     });
                     return;
                 }
+                if id.is_none() {
+                    self.former_names.insert(shard.topic, read.topic.clone());
+                }
                 shard.is_lossy &= !read.is_before(latest_epoch);
                 self.read_shard(&shard, read.partition);
             }
@@ -136,7 +139,11 @@ impl CausalGate {
             let has_joined =
                 self.owns(channel) || self.commits.get(channel) >= Some(position.next());
             if !has_joined && self.channels.is_gated(channel.topic()) {
-                self.request_stop(CausalStop::ChannelJoined { channel, position });
+                self.request_stop(CausalStop::ChannelJoined {
+                    topic: self.shown_topic(channel.topic()),
+                    channel,
+                    position,
+                });
             }
         }
     }
@@ -148,7 +155,10 @@ impl CausalGate {
             let is_gated = self.channels.is_gated(channel.topic());
             self.frontier.merge_offset(channel, position, is_gated);
         }
-        self.store_out_of_scope(causes.iter());
+        if self.config.scope.is_copartitioned || self.may_follow_lineages() {
+            self.store_out_of_scope(causes.iter());
+        }
+        self.raise_floor();
         self.losses.rebuilt();
         self.frontier.mark_all_dirty();
         self.check_header_size();

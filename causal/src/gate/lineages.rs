@@ -6,9 +6,12 @@ use keyway_offsets::{HoleMap, Offset};
 use super::CausalGate;
 use super::dependency::{Dependency, Needs};
 use crate::lineage::LineageValue;
-use crate::{CausesView, Channel, Lineage};
+use crate::{CausesView, Channel, Lineage, Position};
 
-/// The records that waited for their whole stamp although the gate follows lineages, by reason.
+/// Following lineages leaves the hole map at least a quarter of the metadata that the rider and the failure ledger leave.
+const HOLE_MAP_SHARE_DIVISOR: usize = 4;
+
+/// The records that waited for their whole stamp instead of their ancestors, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LineageFallbacks {
@@ -16,25 +19,44 @@ pub struct LineageFallbacks {
     pub missing: u64,
     /// Its lineage was repeated, malformed, of another version, or copied from another record.
     pub invalid: u64,
-    /// The causes that it would not have waited for might not fit into a shard.
+    /// The causes that it would not have waited for might not fit into a shard, beside the rider, the failure ledger and the hole map.
     pub shard_full: u64,
 }
 
 impl CausalGate {
-    pub(super) fn follows_lineage(&self) -> bool {
-        self.config.scope.follows_lineage
+    /// Sets how many bytes of a commit's metadata the application's rider and the failure ledger need. Lineages are followed
+    /// only while the shard leaves those.
+    pub fn reserve_beside_shard(&mut self, bytes: usize) {
+        self.reserved_bytes = bytes;
     }
 
-    /// Returns the partition in this slot, if records may wait for single records of it.
-    pub(super) fn tracked_channel(&self, slot: PartitionSlot) -> Option<Channel> {
-        self.follows_lineage().then(|| self.channel(slot))?
+    /// Returns true if a shard has space for the causes that lineages leave out.
+    pub(super) fn may_follow_lineages(&self) -> bool {
+        let capacity = self.config.shard_budget.saturating_sub(self.reserved_bytes);
+        self.frontier
+            .fits_one_shard(capacity - capacity / HOLE_MAP_SHARE_DIVISOR)
+    }
+
+    /// Gives back the space that following lineages took, once the rider or the frontier has grown. A cause that is committed
+    /// needs no entry, since its own partition's shard covers it.
+    pub(super) fn shrink_shard_if_full(&mut self, slot: PartitionSlot) {
+        if !self.config.scope.is_copartitioned && !self.may_follow_lineages() {
+            let is_committed =
+                |channel, cause: Position| self.commits.get(channel) >= Some(cause.next());
+            self.frontier.remove_from_shard(slot, is_committed);
+        }
+    }
+
+    /// Returns true if [`CausalGate::foreign_map`] is of use: a record has followed its lineage.
+    pub fn needs_foreign_maps(&self) -> bool {
+        self.channels.has_narrowed()
     }
 
     /// Records the hole map in another member's commit, after [`CausalGate::foreign_committed`] has got its offset.
     /// Returns true if the map has changed.
     pub fn foreign_map(&mut self, channel: Channel, map: HoleMap) -> bool {
         // A response whose offset was not accepted is stale.
-        self.follows_lineage()
+        self.needs_foreign_maps()
             && !mutated(Mutant::ForeignMapIgnored)
             && self.commits.get(channel) == Some(map.base())
             && !self.owns(channel)
@@ -53,16 +75,15 @@ impl CausalGate {
         if !dependencies.iter().any(|it| it.needs == Needs::Prefix) {
             return dependencies;
         }
-        let fallbacks = &mut self.lineage_fallbacks;
-        let fits = self.frontier.fits_one_shard(self.config.shard_budget)
-            || mutated(Mutant::NarrowedBeyondShard);
         match value
             .transpose()
             .map(|value| Lineage::decode(value?, stamp))
         {
-            None => fallbacks.missing += 1,
-            Some(Err(_)) => fallbacks.invalid += 1,
-            Some(Ok(_)) if !fits => fallbacks.shard_full += 1,
+            None => self.lineage_fallbacks.missing += 1,
+            Some(Err(_)) => self.lineage_fallbacks.invalid += 1,
+            Some(Ok(_)) if !self.may_follow_lineages() && !mutated(Mutant::NarrowedBeyondShard) => {
+                self.lineage_fallbacks.shard_full += 1;
+            }
             Some(Ok(lineage)) => {
                 let store = |channel, cause| self.frontier.store_out_of_scope(channel, cause);
                 return self

@@ -78,12 +78,19 @@ impl Losses {
     ///
     /// # Errors
     /// If the group's commits have not been read, or if there is a loss that the user has not accepted.
-    pub(super) fn check(&self, is_accepted: bool) -> Result<(), StampError> {
+    pub(super) fn check(
+        &self,
+        is_accepted: bool,
+        topic_of: impl Fn(Channel) -> String,
+    ) -> Result<(), StampError> {
         if !self.is_read {
             return Err(StampError::NotRead);
         }
         match self.first() {
-            Some(channel) if !is_accepted => Err(StampError::FrontierLost { channel }),
+            Some(channel) if !is_accepted => Err(StampError::FrontierLost {
+                topic: topic_of(channel),
+                channel,
+            }),
             _ => Ok(()),
         }
     }

@@ -32,6 +32,7 @@ mod frontier;
 mod group;
 mod lineages;
 mod losses;
+mod stamps_seen;
 mod status;
 mod stop;
 mod waiting;
@@ -39,7 +40,7 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyway_core::PartitionSlot;
+use keyway_core::{Mutant, PartitionSlot, mutated};
 
 pub use self::arrival::CarriesCauses;
 use self::channels::Channels;
@@ -50,10 +51,11 @@ use self::frontier::Frontier;
 pub use self::group::GroupPartition;
 pub use self::lineages::LineageFallbacks;
 use self::losses::Losses;
+use self::stamps_seen::StampsSeen;
 pub use self::status::{Blocker, CausalStatus, Counters, HeldRecord, Whose};
 pub use self::stop::{CausalStop, StampError};
 use self::waiting::Record;
-use crate::{Causes, Channel, TopicId};
+use crate::{Causes, Channel, KeyHistories, TopicId};
 
 /// Enforces causal order for one member: it holds each record until its causes are complete.
 #[doc(alias = "causal ordering")]
@@ -66,12 +68,18 @@ pub struct CausalGate {
     slots: Vec<Option<Channel>>,
     /// Names of the topics that the group consumes.
     names: BTreeMap<String, TopicId>,
+    /// Names of the other topics in which the group has commits, for errors.
+    former_names: BTreeMap<TopicId, String>,
     commits: Commits,
     losses: Losses,
     stop: Option<CausalStop>,
     /// The number of causes headers built for outgoing records.
     stamps: u64,
+    stamps_seen: StampsSeen,
     lineage_fallbacks: LineageFallbacks,
+    /// The bytes of a commit's metadata that the application's rider and the failure ledger need.
+    reserved_bytes: usize,
+    key_histories: Option<Arc<KeyHistories>>,
     /// Mutation testing only: the headers that `Mutant::NoMergeOnReceipt` merges late, when their records start.
     unmerged_headers: BTreeMap<Record, Causes>,
 }
@@ -84,6 +92,13 @@ impl CausalGate {
             config,
             ..Self::default()
         }
+    }
+
+    /// Makes the gate add what earlier owners of its partitions have processed to these histories.
+    #[must_use]
+    pub fn with_key_histories(mut self, histories: Option<Arc<KeyHistories>>) -> Self {
+        self.key_histories = histories;
+        self
     }
 
     /// Adds a topic that the group consumes. Call this again when the topic has more partitions.
@@ -109,6 +124,13 @@ impl CausalGate {
     pub fn topic_name(&self, id: TopicId) -> Option<&str> {
         let mut names = self.names.iter();
         names.find_map(|(name, topic_id)| (*topic_id == id).then_some(name.as_str()))
+    }
+
+    /// Returns a topic's name for an error, or else its id.
+    pub fn shown_topic(&self, id: TopicId) -> String {
+        let former = || self.former_names.get(&id).map(String::as_str);
+        let name = self.topic_name(id).or_else(former);
+        name.map_or_else(|| id.to_string(), str::to_owned)
     }
 
     /// Returns the configuration.
@@ -150,7 +172,9 @@ impl CausalGate {
     /// # Errors
     /// If the header would omit causes.
     pub fn may_stamp(&self) -> Result<(), StampError> {
-        self.losses.check(self.config.accept_lost_frontier)
+        let topic_of = |channel: Channel| self.shown_topic(channel.topic());
+        self.losses
+            .check(self.config.accept_lost_frontier, topic_of)
     }
 
     /// Takes the error that must stop the member, if there is one. Call this after each event.
@@ -161,6 +185,15 @@ impl CausalGate {
     /// Records why the member must stop. The first reason wins.
     fn request_stop(&mut self, stop: CausalStop) {
         self.stop.get_or_insert(stop);
+    }
+
+    /// Adds the whole frontier to every key's history.
+    fn raise_floor(&mut self) {
+        if let Some(histories) = &self.key_histories
+            && !mutated(Mutant::FloorNotInherited)
+        {
+            histories.raise_floor(self.frontier.everything_seen());
+        }
     }
 
     /// Returns true if this member owns the partition.

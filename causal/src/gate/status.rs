@@ -23,8 +23,8 @@ pub struct CausalStatus {
     pub sends_refused: Option<StampError>,
     /// Counters since the member started.
     pub counters: Counters,
-    /// The fallbacks to the whole stamp; `None` unless the gate follows lineages.
-    pub lineage_fallbacks: Option<LineageFallbacks>,
+    /// The fallbacks to the whole stamp.
+    pub lineage_fallbacks: LineageFallbacks,
 }
 
 /// Counters since the member started.
@@ -112,7 +112,7 @@ impl CausalGate {
             shard_bytes: self.frontier.largest_shard().map_or(0, |(_, bytes)| bytes),
             sends_refused: self.may_stamp().err(),
             counters: self.counters(),
-            lineage_fallbacks: self.follows_lineage().then_some(self.lineage_fallbacks),
+            lineage_fallbacks: self.lineage_fallbacks,
         }
     }
 

@@ -213,6 +213,10 @@ pub(crate) struct Args {
     #[arg(long, value_enum, ignore_case = true, default_value_t = MapFormat::Compact)]
     pub(crate) map_format: MapFormat,
 
+    /// The brokers' offset.metadata.max.bytes, which limits the hole map, the rider and causal state together [default: 4096]
+    #[arg(long, value_name = "CHARS")]
+    pub(crate) metadata_limit: Option<usize>,
+
     /// What to do with a hole map whose commit has no leader epoch [default: discard a compact map, as a copy from another
     /// cluster, and use one in Java's format]
     #[arg(long, value_enum, ignore_case = true)]
@@ -221,6 +225,11 @@ pub(crate) struct Args {
     /// Store these bytes, a rider, with each commit's hole map. Every member of the group must support riders
     #[arg(long, value_name = "HEX", value_parser = parse::rider)]
     pub(crate) rider_hex: Option<RiderBytes>,
+
+    /// Name each output's input and that input's ancestors in its headers, for readers with --causal. Nothing waits here. Use it
+    /// only if an output depends on nothing but its input record, or the records of its batch
+    #[arg(long, conflicts_with = "causal")]
+    pub(crate) stamp_outputs: bool,
 
     /// Start a record only when everything named in its header parsley.causes is done, and add that header to records
     /// that are sent. Every member of the group must do this, over the same topics
@@ -242,9 +251,15 @@ pub(crate) struct Args {
     #[arg(long, requires = "causal")]
     pub(crate) write_lineage: bool,
 
-    /// With --causal: a record with the header keyway.lineage waits only for its ancestors. Upgrade all members of the group first
-    #[arg(long, requires = "causal")]
-    pub(crate) follow_lineage: bool,
+    /// With --causal: like --write-lineage, for a handler that keeps state for each key. The header also names the earlier
+    /// records of the input's key
+    #[arg(long, requires = "causal", conflicts_with = "write_lineage")]
+    pub(crate) per_key: bool,
+
+    /// With --causal: put a record of this topic on hold if it has no header parsley.causes. May be repeated. Without a
+    /// topic, it says that no topic needs the header
+    #[arg(long, value_name = "TOPIC", num_args = 0..=1, requires = "causal")]
+    pub(crate) require_stamps: Option<Vec<String>>,
 
     /// With --causal: produce outputs even if the group's commits lack their part of the causal frontier (the causal
     /// shard). Use it only if the group had learned of no causes before

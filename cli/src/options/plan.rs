@@ -118,6 +118,9 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
             MapsWithoutEpoch::Discard => keyway::MapsWithoutEpoch::Discard,
         });
     }
+    if let Some(chars) = args.metadata_limit {
+        builder = builder.metadata_limit(chars);
+    }
     if args.exactly_once {
         builder = builder.commit_mode(CommitMode::Transactional(options.commit_interval()));
     } else if let Some(interval) = args.commit_interval {
@@ -161,6 +164,9 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
         // This supplier can't hang, so only a starved process would time out. The builder caps the wait.
         builder = builder.supplier_timeout(Duration::from_secs(60));
     }
+    if args.stamp_outputs {
+        builder = builder.stamp_outputs();
+    }
     if args.causal {
         builder = builder.causal(causal(args)?);
     }
@@ -189,8 +195,11 @@ fn causal(args: &args::Args) -> Result<Causal, CliError> {
     if args.write_lineage {
         causal = causal.write_lineage();
     }
-    if args.follow_lineage {
-        causal = causal.follow_lineage();
+    if args.per_key {
+        causal = causal.per_key();
+    }
+    if let Some(topics) = &args.require_stamps {
+        causal = causal.require_stamps(topics);
     }
     if args.accept_lost_frontier {
         causal = causal.accept_lost_frontier();

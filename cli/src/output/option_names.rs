@@ -14,6 +14,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("batch_handler", "--batch"),
     ("batch_max", "--batch"),
     ("commit_mode", "--exactly-once"),
+    ("copartitioned", "--causal-scope partition"),
     ("defer_keys(false)", "--defer-keys=false"),
     ("oauth_token", "--oauth-token-command"),
     ("observer", "--events"),

@@ -359,8 +359,16 @@ mutants! {
         LineageNamesParentOnly,
         /// An input without a lineage passes on only itself, not its stamp.
         LineageDropsStamp,
-        /// A lineage with too many records is truncated instead of omitted.
-        LineageTruncated,
+        /// A record joins its key's history only if it has outputs.
+        KeyJoinedForOutputsOnly,
+        /// An output has its key's history as it was when the handler began.
+        KeyReadBeforeCall,
+        /// The history of a forgotten key is not added to the floor.
+        ForgottenKeyDropped,
+        /// The floor covers only the keys that were forgotten last.
+        FloorReplaced,
+        /// An assignment does not raise the floor.
+        FloorNotInherited,
         /// A lineage is trusted beside any stamp.
         LineageUnbound,
         /// A prefix entry of a lineage is read as a single record.
@@ -388,6 +396,8 @@ mutants! {
         NarrowedBeyondShard,
         /// An ancestor that was compacted away is awaited until everything before it is complete.
         CompactedAncestorAwaited,
+        /// The oldest records of a full lineage are dropped instead of becoming prefixes.
+        LineageTruncated,
     }
 }
 

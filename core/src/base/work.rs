@@ -124,6 +124,11 @@ pub enum Verdict<P> {
         /// The payload for the dead letter.
         payload: P,
     },
+    /// The record may not run. It is put on hold, whatever the retry policy says.
+    Hold {
+        /// The payload, which returns to its lane.
+        payload: P,
+    },
     /// The handler asks the engine to stop. The record stays incomplete.
     Stop {
         /// The payload, which returns to its lane.
@@ -171,6 +176,7 @@ impl<P> Verdict<P> {
             | Verdict::Failed { .. }
             | Verdict::GiveUp { .. }
             | Verdict::DeadLetter { .. }
+            | Verdict::Hold { .. }
             | Verdict::Stop { .. }
             | Verdict::Returned { .. } => true,
         }

@@ -388,6 +388,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             Verdict::Failed { payload, .. }
             | Verdict::GiveUp { payload }
             | Verdict::DeadLetter { payload }
+            | Verdict::Hold { payload }
                 if self.must_rerun(&at, Ending::Failure) =>
             {
                 self.rerun(at, payload, now);
@@ -412,6 +413,11 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.failure_handler()
                     .count_failed(&at, &payload, Charge::Attempt, now);
                 self.give_up(Exhausted::DeadLetter, at, payload, now);
+            }
+            Verdict::Hold { payload } => {
+                self.failure_handler()
+                    .count_failed(&at, &payload, Charge::Attempt, now);
+                self.give_up(Exhausted::Hold, at, payload, now);
             }
             Verdict::Stop { payload, reason } => {
                 self.actions.push_back(Action::Stop(StopCause::Handler {

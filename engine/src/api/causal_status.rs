@@ -1,5 +1,6 @@
 //! The status of causal delivery.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use keyway_causal::LineageFallbacks;
@@ -40,9 +41,12 @@ pub struct CausalStatus {
     /// Number of times that the remaining partitions were restored again because a partition was removed without its
     /// final commit.
     pub demotions: u64,
-    /// With [`Causal::follow_lineage`](crate::Causal::follow_lineage): the records that have waited for their whole stamp
-    /// since the engine started, by reason.
-    pub lineage_fallbacks: Option<LineageFallbacks>,
+    /// The records that have waited for their whole stamp instead of their ancestors since the engine started, by reason.
+    pub lineage_fallbacks: LineageFallbacks,
+    /// The number of records that have arrived without a stamp since the engine started, by topic.
+    pub unstamped: BTreeMap<String, u64>,
+    /// True if records wait for whole stamps that name their own topic.
+    pub(crate) has_endless_chain: bool,
     /// The error of the latest request about the group, if it failed.
     pub failure: Option<ClientError>,
 }

@@ -15,10 +15,10 @@ pub use self::fence::Fence;
 use self::fence::Fences;
 pub use self::record_id::RecordId;
 use crate::api::hooks::SeekEpochs;
-use crate::api::lineage::LineageWriter;
 use crate::api::output::{AcknowledgedTopics, OutputTopics};
 use crate::api::pruned_ranges::PrunedRanges;
 use crate::api::seen_cancellations::SeenCancellations;
+use crate::api::stamping::Stamping;
 use crate::api::topic_ids::TopicIdHistory;
 use crate::api::trace::Tracer;
 use crate::base::clock::Clock;
@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     /// status shows.
     keeps_long_errors: bool,
     logs_keys: bool,
-    lineage_writer: Option<LineageWriter>,
+    stamping: Option<Arc<Stamping>>,
     tracer: Option<Arc<Tracer>>,
     /// True if outputs wait for a transaction.
     stages_outputs: bool,
@@ -70,7 +70,7 @@ impl Shared {
             clock,
             keeps_long_errors: false,
             logs_keys: false,
-            lineage_writer: None,
+            stamping: None,
             tracer: None,
             stages_outputs: false,
             stages_done_records: false,
@@ -111,17 +111,13 @@ impl Shared {
         Self { logs_keys, ..self }
     }
 
-    /// Sets whether outputs and dead letters get a lineage.
-    pub(crate) fn writing_lineage(self, writes_lineage: bool) -> Self {
-        let lineage_writer = writes_lineage.then(LineageWriter::default);
-        Self {
-            lineage_writer,
-            ..self
-        }
+    pub(crate) fn with_stamping(self, stamping: Option<Stamping>) -> Self {
+        let stamping = stamping.map(Arc::new);
+        Self { stamping, ..self }
     }
 
-    pub(crate) fn lineage_writer(&self) -> Option<&LineageWriter> {
-        self.lineage_writer.as_ref()
+    pub(crate) fn stamping(&self) -> Option<&Arc<Stamping>> {
+        self.stamping.as_ref()
     }
 
     pub(crate) fn logs_keys(&self) -> bool {

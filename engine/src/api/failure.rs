@@ -102,6 +102,8 @@ pub enum FailureAction {
     DeadLetter,
     /// [`Failure::stop`].
     Stop,
+    /// The record is put on hold without a call, by [`Causal::require_stamps`](crate::Causal::require_stamps).
+    Hold,
 }
 
 impl Failure {
@@ -231,6 +233,10 @@ impl Failure {
         error.into().with_action(Action::Stop)
     }
 
+    pub(crate) fn hold(error: impl Into<Failure>) -> Self {
+        error.into().with_action(Action::Hold)
+    }
+
     /// Wraps this in a standard error, for middleware that needs one, such as tower's `timeout`. Converting that error, or one
     /// that has it as a source, back into a `Failure` restores the action. So does a handler that returns either.
     ///
@@ -320,7 +326,9 @@ impl Failure {
             Action::Unavailable => None,
             Action::Conflict { .. } => Some(CONFLICT_DELAY),
             // The failure is permanent, so the other records need not wait for a backoff.
-            Action::GiveUp | Action::DeadLetter | Action::Stop => Some(Duration::ZERO),
+            Action::GiveUp | Action::DeadLetter | Action::Stop | Action::Hold => {
+                Some(Duration::ZERO)
+            }
         };
         self.with_action(Action::Retry(delay))
     }
@@ -410,9 +418,11 @@ impl From<Failure> for BatchOutcome {
             | Action::Conflict {
                 splits_batch: false,
             } => BatchOutcome::All(failure.into()),
-            Action::Retry(_) | Action::GiveUp | Action::DeadLetter | Action::Conflict { .. } => {
-                BatchOutcome::Failed(failure)
-            }
+            Action::Retry(_)
+            | Action::GiveUp
+            | Action::DeadLetter
+            | Action::Hold
+            | Action::Conflict { .. } => BatchOutcome::Failed(failure),
         }
     }
 }

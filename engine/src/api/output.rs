@@ -5,6 +5,7 @@ mod packed;
 pub(crate) mod schema_ids;
 mod topics;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 pub(crate) use self::acknowledged::AcknowledgedTopics;
@@ -15,6 +16,9 @@ use crate::api::origin::is_replay_header;
 use crate::api::record::{Record, UnreadableHeaders};
 use crate::base::debug_text::debug_as_text;
 use crate::kafka::{Outgoing, RawHeader};
+
+/// The names of the engine's own headers need no allocation.
+type HeaderName = Cow<'static, [u8]>;
 
 /// A record to send. A handler returns it, alone, in a `Vec`, or with [`Outcome::Send`](crate::Outcome::Send).
 ///
@@ -36,7 +40,7 @@ pub struct Output {
     partition: Option<i32>,
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
-    headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    headers: Vec<(HeaderName, Option<Vec<u8>>)>,
     timestamp: Option<i64>,
     schema_ids: CopiedSchemaIds,
     /// The records that this output descends from, if lineages are written.
@@ -125,14 +129,15 @@ impl Output {
     /// Appends a header. Names may repeat.
     #[must_use]
     pub fn header(mut self, name: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Self {
-        self.headers.push((name.into(), Some(value.into())));
+        self.headers
+            .push((Cow::Owned(name.into()), Some(value.into())));
         self
     }
 
     /// Adds a header whose value is null, which is not the empty value.
     #[must_use]
     pub fn null_header(mut self, name: impl Into<Vec<u8>>) -> Self {
-        self.headers.push((name.into(), None));
+        self.headers.push((Cow::Owned(name.into()), None));
         self
     }
 
@@ -144,7 +149,7 @@ impl Output {
     ) -> Self {
         let headers = headers.into_iter();
         self.headers
-            .extend(headers.map(|(name, value)| (name.into(), value.map(Into::into))));
+            .extend(headers.map(|(name, value)| (Cow::Owned(name.into()), value.map(Into::into))));
         self
     }
 
@@ -160,7 +165,7 @@ impl Output {
             self.schema_ids
                 .add(record, header.name_bytes(), header.value());
             let value = header.value().map(<[u8]>::to_vec);
-            (header.name_bytes().to_vec(), value)
+            (header.name_bytes().to_vec().into(), value)
         }));
         Ok(self)
     }
@@ -215,7 +220,7 @@ impl Output {
     pub(crate) fn last_header(&self, name: &str) -> Option<&[u8]> {
         let mut headers = self.headers.iter();
         headers
-            .rfind(|(header_name, _)| header_name == name.as_bytes())?
+            .rfind(|(header_name, _)| **header_name == *name.as_bytes())?
             .1
             .as_deref()
     }
@@ -224,18 +229,18 @@ impl Output {
     pub(crate) fn replace_headers(
         &mut self,
         names: &[&str],
-        others: impl Iterator<Item = (&'static str, String)>,
+        others: impl Iterator<Item = (&'static str, impl Into<Vec<u8>>)>,
     ) {
         let headers = &mut self.headers;
-        headers.retain(|(header_name, _)| names.iter().all(|name| header_name != name.as_bytes()));
-        headers.extend(others.map(|(name, value)| (name.into(), Some(value.into()))));
+        headers
+            .retain(|(header_name, _)| names.iter().all(|name| **header_name != *name.as_bytes()));
+        headers.extend(others.map(|(name, value)| (name.as_bytes().into(), Some(value.into()))));
     }
 
     /// Returns the headers in the producer's format.
     pub(crate) fn raw_headers(&self) -> Vec<RawHeader<'_>> {
         let headers = self.headers.iter();
-        let mut headers =
-            Vec::from_iter(headers.map(|(name, value)| (name.as_slice(), value.as_deref())));
+        let mut headers = Vec::from_iter(headers.map(|(name, value)| (&**name, value.as_deref())));
         self.schema_ids
             .remove_stale(&mut headers, self.key.as_deref(), self.value.as_deref());
         headers.retain(|(name, _)| !is_replay_header(name));

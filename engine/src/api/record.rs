@@ -129,10 +129,8 @@ impl Record {
 
     /// Returns the lineage header for this record's dead letter, if lineages are written.
     pub(crate) fn dead_letter_lineage(&self, stamp: Option<&[u8]>) -> Option<Vec<u8>> {
-        self.shared
-            .lineage_writer()?
-            .of([&self.message])
-            .encode(stamp?)
+        let lineage = self.shared.stamping()?.dead_letter_lineage(self)?;
+        lineage.encode(stamp?)
     }
 
     /// Returns the scheduled time if the record is a wake.

@@ -3,9 +3,10 @@
 //! A record carries only its assignment's epoch, and may outlive the assignment. Epochs increase across all partitions,
 //! so it is enough to store the epochs at which a topic's id changed: usually one for each topic.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use foldhash::HashMap;
 use keyway_causal::TopicId;
 use keyway_core::Epoch;
 

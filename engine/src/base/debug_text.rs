@@ -3,9 +3,9 @@
 use std::fmt::{self, Debug, Formatter};
 
 /// Wraps bytes, optional bytes or headers so that `Debug` prints them as text.
-pub(crate) struct AsText<'a, T>(pub(crate) &'a T);
+pub(crate) struct AsText<'a, T: ?Sized>(pub(crate) &'a T);
 
-impl Debug for AsText<'_, Vec<u8>> {
+impl Debug for AsText<'_, [u8]> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match std::str::from_utf8(self.0) {
             Ok(text) => text.fmt(f),
@@ -16,14 +16,14 @@ impl Debug for AsText<'_, Vec<u8>> {
 
 impl Debug for AsText<'_, Option<Vec<u8>>> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        self.0.as_ref().map(AsText).fmt(f)
+        self.0.as_deref().map(AsText).fmt(f)
     }
 }
 
-impl Debug for AsText<'_, Vec<(Vec<u8>, Option<Vec<u8>>)>> {
+impl<N: AsRef<[u8]>> Debug for AsText<'_, Vec<(N, Option<Vec<u8>>)>> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let headers = self.0.iter();
-        let headers = headers.map(|(name, value)| (AsText(name), AsText(value)));
+        let headers = headers.map(|(name, value)| (AsText(name.as_ref()), AsText(value)));
         f.debug_map().entries(headers).finish()
     }
 }

@@ -80,6 +80,8 @@ anchors! {
     ORDER_CONFLICT = "order-conflict";
     /// Topics of a co-partitioned group have different partitioners.
     PARTITIONER_MISMATCH = "partitioner-mismatch";
+    /// A causal member has read several topics, and no record had a stamp.
+    NO_STAMPS = "no-stamps";
     /// A rider state has restarted from a dropped or unreadable rider.
     RIDER_STATE_LOST = "rider-state-lost";
     /// Another tool may have moved a fold's offset without its state.

@@ -5,7 +5,7 @@ mod sent;
 mod supplied;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keyway_causal::sections_of;
@@ -41,6 +41,8 @@ pub(crate) struct OwnedPartitions {
     /// True if the broker returns other metadata than was committed.
     alters_metadata: AtomicBool,
     write_cancellations: AtomicU64,
+    /// The bytes of the largest application's rider that was restored or offered to a commit.
+    largest_rider: AtomicUsize,
     /// Why a rider state could not be encoded, until the member takes it with that commit's response.
     encode_error: Mutex<Option<StopReason>>,
     /// The commits that were stored without their hole map and rider, until the member takes them with their response.
@@ -102,10 +104,12 @@ impl OwnedPartitions {
         rider: Rider,
         stored: Option<StoredCommit>,
     ) {
+        let application = sections_of(&rider).application;
+        self.record_rider_size(application.bytes());
         let assignment = Assignment {
             epoch,
             may_write: true,
-            supplied: SuppliedRider::restored(sections_of(&rider).application),
+            supplied: SuppliedRider::restored(application),
             state_bytes: None,
             rider,
             sent: SentCommits::restored(stored.as_ref()),
@@ -113,6 +117,15 @@ impl OwnedPartitions {
             commit_error: None,
         };
         self.lock().insert(slot, assignment);
+    }
+
+    pub(crate) fn record_rider_size(&self, rider: Option<&[u8]>) {
+        let bytes = rider.map_or(0, <[u8]>::len);
+        self.largest_rider.fetch_max(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn largest_rider(&self) -> usize {
+        self.largest_rider.load(Ordering::Relaxed)
     }
 
     /// Returns true if this member still has the assignment in which the record was received.

@@ -27,11 +27,25 @@ use crate::kafka::{AdminClient, ClientError, TokenRequester};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Causal {
     pub(crate) config: CausalConfig,
-    pub(crate) writes_lineage: bool,
+    pub(crate) output_causes: OutputCauses,
+    /// The topics of `require_stamps`, once it was called.
+    pub(crate) stamped_topics: Option<Vec<String>>,
     pub(crate) dead_letters_settle: bool,
     pub(crate) rebuild_lost_frontier: bool,
     pub(crate) skip_joined: bool,
     pub(crate) forgotten_topics: Vec<TopicId>,
+}
+
+/// What a causal member's outputs depend on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OutputCauses {
+    /// Anything that the member has read.
+    #[default]
+    Member,
+    /// Their input, and the earlier records of its key.
+    Key,
+    /// Their input alone.
+    Input,
 }
 
 impl Causal {
@@ -48,27 +62,40 @@ impl Causal {
         self
     }
 
-    /// Adds the header `keyway.lineage` to the handler's outputs and to dead letters. It names the input record and that
-    /// record's ancestors, so consumers that [follow lineages](Causal::follow_lineage) wait for those alone. Default: off.
+    /// Makes readers of an output wait only for its input record and that record's ancestors, which the header
+    /// `keyway.lineage` names. Default: they wait for everything that this member had seen.
     ///
-    /// This is a promise that an output depends only on its input record, or on the records of its batch. Don't set it if
-    /// the handler reads state that other records have changed. Outputs with a state update, outputs of commit hooks and
-    /// standalone sends get no lineage, nor does an output with over 64 ancestors.
+    /// This is a promise that an output depends only on its input record, or on the records of its batch. If the handler
+    /// itself needs no order, [`stamp_outputs`](crate::Builder::stamp_outputs) does the same without waiting. Outputs with a
+    /// rider update, outputs of commit hooks and standalone sends get no lineage. It replaces [`Causal::per_key`].
     #[must_use]
     #[doc(alias = "ancestry")]
     pub fn write_lineage(mut self) -> Self {
-        self.writes_lineage = true;
+        self.output_causes = OutputCauses::Input;
         self
     }
 
-    /// Makes a record with a [lineage](Causal::write_lineage) wait only for its ancestors, so that a slow record delays
-    /// only its descendants and its key. Default: a record waits for everything that its sender had seen.
+    /// Like [`Causal::write_lineage`], which it replaces, for a handler that keeps state for each key. Readers of an output
+    /// also wait for the earlier records of its input's key, and for their ancestors.
     ///
-    /// Upgrade all members of the group before you set it. If a commit has to omit its hole map, a cause may run again
-    /// after its effect.
+    /// The key is what orders the route: the record's key in any of the member's topics, the value of `order_by` or `lane_by`,
+    /// or the partition number. The key's records on other members don't count. The member remembers the keys of its last
+    /// 2,048 to 4,096 records. Outputs depend on all older records, and on all those before its last assignment.
     #[must_use]
-    pub fn follow_lineage(mut self) -> Self {
-        self.config.scope.follows_lineage = true;
+    #[doc(alias = "key_history")]
+    pub fn per_key(mut self) -> Self {
+        self.output_causes = OutputCauses::Key;
+        self
+    }
+
+    /// Puts a record of these topics on hold if it has no stamp, unless it is a replayed dead letter. So a sender that stops
+    /// stamping can't go unnoticed. Set it once the unstamped backlog is done. Default: such a record waits for no cause.
+    ///
+    /// An empty list says that no stamps are expected, so the status does not report their lack.
+    #[must_use]
+    pub fn require_stamps<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
+        let stamped = self.stamped_topics.get_or_insert_default();
+        stamped.extend(topics.into_iter().map(Into::into));
         self
     }
 

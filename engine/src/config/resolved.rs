@@ -15,11 +15,12 @@ use crate::api::hooks::Hooks;
 use crate::api::observer::Observer;
 use crate::api::output::OutputTopics;
 use crate::api::rider::RiderSettings;
+use crate::api::stamping::{Stamping, Writer};
 use crate::api::subscription::{ByTopic, Subscription};
 use crate::api::trace::Tracer;
 use crate::base::clock::Clock;
 use crate::base::metrics::Labels;
-use crate::config::causal::CausalSettings;
+use crate::config::causal::{CausalSettings, OutputCauses};
 use crate::config::fetch_size::FetchSizing;
 use crate::config::filter::RecordFilter;
 use crate::config::key_isolation::KeyIsolation;
@@ -151,6 +152,7 @@ pub(crate) struct Settings {
     pub(crate) group_rate: Option<Rate>,
     pub(crate) riders: RiderSettings,
     pub(crate) causal: Option<CausalSettings>,
+    pub(crate) stamps_outputs: bool,
     pub(crate) observer: Option<Arc<dyn Observer>>,
     /// True if records depend on earlier ones of their key. With transactions, processed records are then kept until
     /// their transaction commits, and are replayed if an earlier record of their key is.
@@ -231,17 +233,25 @@ impl Settings {
         self.routes.iter().any(|route| route.dead_letters.is_some())
     }
 
+    fn stamping(&self) -> Option<Stamping> {
+        let causal = self.causal.as_ref().map(|it| &it.causal);
+        let writer = match causal.map(|causal| causal.output_causes) {
+            None => self.stamps_outputs.then_some(Writer::Clock),
+            Some(OutputCauses::Member) => None,
+            Some(OutputCauses::Input) => Some(Writer::Lineage),
+            Some(OutputCauses::Key) => Some(Writer::PerKey(Arc::default())),
+        };
+        let required = causal.and_then(|causal| causal.stamped_topics.clone());
+        Stamping::new(writer, required.unwrap_or_default())
+    }
+
     /// Creates the data that the threads of one member share.
     pub(crate) fn shared(&self, leases: Arc<Leases>, clock: Clock) -> Arc<Shared> {
         let shared = Shared::with_clock(leases, clock)
             .in_group(self.client.client.get("group.id").unwrap_or_default())
             .keeping_long_errors(self.has_dead_letters())
             .logging_keys(self.log_keys)
-            .writing_lineage(
-                self.causal
-                    .as_ref()
-                    .is_some_and(|it| it.causal.writes_lineage),
-            )
+            .with_stamping(self.stamping())
             .with_tracer(self.tracer.clone())
             .staging_outputs(self.commit.transactional)
             .staging_done_records(self.stages_done_records && self.commit.transactional)

@@ -117,6 +117,7 @@ impl Keyway {
             rider_refresh: None,
             has_two_rider_sources: false,
             causal: None,
+            stamps_outputs: false,
             observer: None,
             hooks: Hooks::default(),
             metric_labels: Labels::default(),
@@ -213,6 +214,7 @@ pub struct Builder {
     /// Set when a second source of riders was given.
     has_two_rider_sources: bool,
     pub(super) causal: Option<Causal>,
+    stamps_outputs: bool,
     observer: Option<Arc<dyn Observer>>,
     pub(super) hooks: Hooks,
     metric_labels: Labels,

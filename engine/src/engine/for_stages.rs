@@ -11,6 +11,7 @@ use crate::api::record::Record;
 pub use crate::api::wake::WAKE_HEADER;
 pub use crate::cluster::retention::Retention;
 pub use crate::cluster::retention::outputs::{NO_TIME_ROLL, max_emission_age, max_output_age};
+pub use crate::config::causal::OutputCauses;
 pub use crate::config::sequencing::{Sequencing, UpstreamGroup};
 use crate::engine::Engine;
 use crate::engine::builder::Builder;
@@ -57,10 +58,10 @@ pub fn current_topic_id(
     Ok(id.map(|id| id.bytes()))
 }
 
-/// Writes no lineages, because outputs depend on state or time.
-pub fn without_lineage(mut builder: Builder) -> Builder {
+/// Sets what a causal stage's outputs depend on.
+pub fn set_output_causes(mut builder: Builder, causes: OutputCauses) -> Builder {
     if let Some(causal) = &mut builder.causal {
-        causal.writes_lineage = false;
+        causal.output_causes = causes;
     }
     builder
 }

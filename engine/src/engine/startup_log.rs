@@ -21,6 +21,7 @@ pub(crate) fn log_startup(settings: &Settings) {
         commits = describe_commit_mode(settings),
         transactional_id = id.map(|id| id.name.as_str()),
         causal = settings.causal.is_some().then_some(true),
+        stamp_outputs = settings.stamps_outputs.then_some(true),
         defer_keys = settings.key_isolation.defers_keys,
         fetch_max_bytes = kafka::fetch_bytes(client),
         keyway = env!("CARGO_PKG_VERSION"),

@@ -129,7 +129,7 @@ fn route(settings: &Settings, plan: &RoutePlan, pool: &WorkerPool) -> RouteSetti
 }
 
 /// Creates the gate, which is open without causal delivery. Its state has to fit in the offset metadata.
-pub(super) fn new_gate(settings: &Settings) -> EngineGate {
+pub(super) fn new_gate(settings: &Settings, cx: &Context) -> EngineGate {
     let Some(CausalSettings { causal, .. }) = &settings.causal else {
         return EngineGate::default();
     };
@@ -137,7 +137,8 @@ pub(super) fn new_gate(settings: &Settings) -> EngineGate {
         shard_budget: keyway_rider::most_bytes(&settings.limits),
         ..causal.config.clone()
     };
-    let mut gate = CausalGate::new(config);
+    let histories = cx.shared.stamping().and_then(|it| it.key_histories());
+    let mut gate = CausalGate::new(config).with_key_histories(histories.cloned());
     for topic in &causal.forgotten_topics {
         gate.forget_topic(*topic);
     }

@@ -163,7 +163,7 @@ impl<C: Cluster> Member<C> {
                     let result = self.on_prepared(prepared, now);
                     self.stop_on_error(result, now);
                 }
-                Inbound::Send(request) => self.writes.queue_standalone(request),
+                Inbound::Send(request) => self.writes.queue_standalone(&self.cx, request),
                 Inbound::Ack(ack) => {
                     self.writes
                         .on_stream_ack(&mut self.core, &self.cx, ack, now);

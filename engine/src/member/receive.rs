@@ -37,6 +37,9 @@ impl<C: Cluster> Member<C> {
         let mut batch = std::mem::take(&mut self.poll_state.batch);
         self.poll(&mut batch);
         self.stop_if_cluster_changed();
+        if let Some(causal) = &self.causal {
+            causal.reserve_beside_shard(&mut self.core, &self.cx);
+        }
         if !batch.is_empty() {
             let now = self.drain_reports();
             self.handlers.on_received(now);

@@ -251,11 +251,6 @@ impl<C: Cluster> Member<C> {
         } = &response
         {
             self.records.on_causal_topics(&group.topics);
-            if let Some(writer) = self.cx.shared.lineage_writer() {
-                for (name, id, _) in &group.topics {
-                    writer.add_topic(name, *id);
-                }
-            }
         }
         match causal.on_response(&mut self.core, &self.cx, response, now) {
             CausalUpdate::TopicMissing => return,

@@ -60,7 +60,7 @@ impl<C: Cluster> Member<C> {
         } = parts;
         let mut cx = Context::new(Slots::new(settings), shared, owned, observer);
         let config = core_config::<C>(settings, &pools, &cx, seed);
-        let mut core = Core::new(config, leases, new_gate(settings), cx.now());
+        let mut core = Core::new(config, leases, new_gate(settings, &cx), cx.now());
         let records = Records::new(settings, &mut core, seed);
         let handlers = Handlers::new(settings, pools, reports);
         let prepared = inbox.sender().replies(Inbound::Prepared);

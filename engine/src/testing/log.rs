@@ -108,6 +108,8 @@ pub(crate) struct Log {
     pub(super) group: Option<String>,
     /// Nothing is fetched before this time.
     pub(crate) fetches_from: keyway_core::Timestamp,
+    /// No record of each of these topics is fetched before its time.
+    pub(crate) delayed_topics: BTreeMap<String, keyway_core::Timestamp>,
     pub(crate) faults: super::faults::FetchFaults,
     /// The start offsets of partitions without a commit.
     pub(crate) initial_offsets: BTreeMap<TopicPartition, Offset>,

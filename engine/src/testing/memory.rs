@@ -279,7 +279,8 @@ impl Cluster for MemoryCluster {
             return;
         }
         for (name, reader) in &mut self.readers {
-            if reader.is_paused {
+            let delayed_until = self.log.delayed_topics.get(&*name.topic);
+            if reader.is_paused || delayed_until > Some(&self.shared.clock().now()) {
                 continue;
             }
             let end = self

@@ -75,14 +75,6 @@ impl AttemptResult {
         }
     }
 
-    /// Returns the outputs that depend on no state.
-    pub(super) fn stateless_outputs(&mut self) -> &mut [Output] {
-        match &mut self.outcome {
-            Outcome::Send(outputs) => outputs,
-            _ => &mut [],
-        }
-    }
-
     /// Returns what is wrong, or an empty text.
     fn error(&self) -> &str {
         match &self.outcome {
@@ -189,6 +181,7 @@ impl AttemptResult {
                 Action::GiveUp => "given_up",
                 Action::DeadLetter => "dead_letter",
                 Action::Stop => "stopped",
+                Action::Hold => "on_hold",
             },
         };
         attempt.fail(failure, self.error());
@@ -255,13 +248,7 @@ impl AttemptResult {
         match self.outcome {
             Outcome::Done => done_verdict(payload, None, is_pipelined, shared),
             Outcome::DoneWith(update) => done_verdict(payload, Some(update), is_pipelined, shared),
-            Outcome::Send(mut outputs) => {
-                if let Some(writer) = shared.lineage_writer() {
-                    writer.attach(&mut outputs, [&payload]);
-                }
-                outputs_verdict(payload, &outputs, None, route)
-            }
-            // A handler that updates the partition's state depends on more than its input, so there is no lineage.
+            Outcome::Send(outputs) => outputs_verdict(payload, &outputs, None, route),
             Outcome::SendWith(outputs, update) => {
                 outputs_verdict(payload, &outputs, Some(update), route)
             }
@@ -284,7 +271,7 @@ impl AttemptResult {
 fn log_failure(failure: &Failure, record: &Record) {
     let error = failure.reason().as_str();
     match failure.action() {
-        Action::Retry(_) | Action::GiveUp | Action::DeadLetter => {
+        Action::Retry(_) | Action::GiveUp | Action::DeadLetter | Action::Hold => {
             let logged = logged_error(error);
             log!(
                 record.should_log(LineKind::Failed, &logged),
@@ -340,7 +327,7 @@ fn cause_of(failure: &Failure) -> FailureCause {
         Action::Overloaded(_) => FailureCause::Pushback(Pushback::Overloaded),
         Action::Unavailable => FailureCause::Pushback(Pushback::Unavailable),
         Action::Conflict { .. } => FailureCause::Pushback(Pushback::Conflict),
-        Action::GiveUp | Action::DeadLetter | Action::Stop => FailureCause::Unknown,
+        Action::GiveUp | Action::DeadLetter | Action::Stop | Action::Hold => FailureCause::Unknown,
     }
 }
 
@@ -365,6 +352,9 @@ fn failure_verdict(
             payload: payload.with_reason(reason, shared),
         },
         Action::DeadLetter => Verdict::DeadLetter {
+            payload: payload.with_reason(reason, shared),
+        },
+        Action::Hold => Verdict::Hold {
             payload: payload.with_reason(reason, shared),
         },
         Action::Stop => Verdict::Stop {

@@ -63,7 +63,7 @@ pub(super) fn batch_results(
         });
         (0..count).map(|_| outcome.clone().into()).collect()
     };
-    let mut results: Vec<AttemptResult> = match outcome {
+    let results: Vec<AttemptResult> = match outcome {
         Ok(BatchOutcome::Each(outcomes)) if outcomes.len() == count => {
             outcomes.into_iter().map(AttemptResult::from).collect()
         }
@@ -79,20 +79,6 @@ pub(super) fn batch_results(
         Ok(BatchOutcome::Failed(failure)) => fail_batch(failure),
         Err(error) => fail_batch(error.into()),
     };
-    if let Some(writer) = shared.lineage_writer() {
-        // Each output may depend on any record of the batch.
-        let inputs = Vec::from_iter(
-            retained
-                .iter()
-                .map(|it| Message::Shared(Arc::clone(&it.native))),
-        );
-        writer.attach(
-            results
-                .iter_mut()
-                .flat_map(AttemptResult::stateless_outputs),
-            &inputs,
-        );
-    }
     // A handler abandons its whole batch for one cancelled record, also the records of partitions that stay.
     let is_over = |it: &RetainedRecord| shared.is_assignment_over(it.at.slot, it.at.epoch);
     let is_cancelled =

@@ -113,8 +113,11 @@ impl RouteContext {
             })
     }
 
-    /// Wraps the handler in trace spans, if tracing is enabled.
-    fn traced(&self, handler: Handler) -> Handler {
+    /// Wraps the handler in the causal steps and the trace spans that are enabled.
+    fn wrapped(&self, mut handler: Handler) -> Handler {
+        if let Some(stamping) = self.shared.stamping() {
+            handler = Arc::clone(stamping).around(handler);
+        }
         match self.shared.tracer() {
             Some(tracer) => Arc::clone(tracer).around(handler),
             None => handler,
@@ -177,7 +180,7 @@ impl WorkerPool {
         context: RouteContext,
         runtime: Option<::tokio::runtime::Handle>,
     ) -> Result<Self, WorkersError> {
-        let executor = match context.traced(handler) {
+        let executor = match context.wrapped(handler) {
             Handler::Threads(handler) => {
                 let kind = PoolKind::Threads(ThreadPool::new(handler, concurrency, context));
                 return Ok(Self { kind });
@@ -192,7 +195,7 @@ impl WorkerPool {
     /// Creates workers without threads, which run in [`WorkerPool::step`]. `on_wake` is notified when an async handler
     /// is woken.
     pub(crate) fn inline(handler: Handler, context: RouteContext, on_wake: Arc<Notify>) -> Self {
-        let executor = match context.traced(handler) {
+        let executor = match context.wrapped(handler) {
             Handler::Threads(handler) => {
                 let kind = PoolKind::InlineThreads(InlineThreads::new(handler, context));
                 return Self { kind };

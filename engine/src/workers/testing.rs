@@ -280,6 +280,7 @@ pub(super) fn describe_result(finished: &TaskResult<Message>) -> String {
         } => format!("{offset} failed, after {after:?}"),
         Verdict::GiveUp { .. } => format!("{offset} given up"),
         Verdict::DeadLetter { .. } => format!("{offset} dead letter"),
+        Verdict::Hold { .. } => format!("{offset} on hold"),
         Verdict::Outputs { .. } => format!("{offset} outputs"),
         Verdict::Staged { .. } => format!("{offset} staged"),
         Verdict::Stop { reason, .. } => format!("{offset} stop: {reason}"),

@@ -1,5 +1,8 @@
 //! Lineages through the whole engine: which outputs get one, and what a member that follows them waits for.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
 use keyway::{
     Builder, Causal, CommitMode, DeadLetters, Failure, Keyway, Outcome, Output, Record, TroubleKind,
 };
@@ -9,7 +12,7 @@ use super::causal::{base_builder, encode_causes, handle, started_records};
 use super::cluster::{TestEngine, TestRecord, client, out, topic_id};
 use super::world::{SECOND, engine};
 
-const MODES: [CommitMode; 2] = [
+pub(crate) const MODES: [CommitMode; 2] = [
     CommitMode::Periodic(SECOND),
     CommitMode::Transactional(SECOND),
 ];
@@ -19,11 +22,11 @@ fn builder(causal: Causal) -> Builder {
 }
 
 fn follower() -> Builder {
-    builder(Causal::default().follow_lineage()).handler(handle)
+    builder(Causal::default()).handler(handle)
 }
 
 /// Returns an answer that descends from one question, from a sender that had read the questions up to `seen`.
-fn answer(key: usize, question: i64, seen: i64) -> TestRecord {
+pub(crate) fn answer(key: usize, question: i64, seen: i64) -> TestRecord {
     let mut lineage = Lineage::default();
     let channel = Channel::new(topic_id("questions"), 0).expect("a partition");
     lineage
@@ -40,7 +43,7 @@ fn answer(key: usize, question: i64, seen: i64) -> TestRecord {
 }
 
 /// Returns the ancestors in sent headers as `topic@offset`, with `..` before a prefix; `None` without a lineage.
-fn ancestors(headers: &[(Vec<u8>, Option<Vec<u8>>)]) -> Option<Vec<String>> {
+pub(crate) fn ancestors(headers: &[(Vec<u8>, Option<Vec<u8>>)]) -> Option<Vec<String>> {
     let headers = || headers.iter().map(|(name, value)| (name, value.as_deref()));
     let lineage = Lineage::find(
         headers(),
@@ -65,14 +68,18 @@ fn ancestors(headers: &[(Vec<u8>, Option<Vec<u8>>)]) -> Option<Vec<String>> {
     Some(names)
 }
 
-fn started_answers(engine: &TestEngine) -> Vec<i64> {
+pub(crate) fn started_answers(engine: &TestEngine) -> Vec<i64> {
     let started = started_records(engine).into_iter();
     let mut offsets = Vec::from_iter(started.filter(|it| it.0 == "answers").map(|it| it.1));
     offsets.sort_unstable();
     offsets
 }
 
-fn feed_questions(engine: &mut TestEngine, count: usize, is_stuck: impl Fn(usize) -> bool) {
+pub(crate) fn feed_questions(
+    engine: &mut TestEngine,
+    count: usize,
+    is_stuck: impl Fn(usize) -> bool,
+) {
     let question = |key: usize| {
         (
             key.to_string(),
@@ -165,8 +172,7 @@ fn unusable_lineage_means_the_whole_stamp() {
         .causal
         .as_ref()
         .expect("causal delivery")
-        .lineage_fallbacks
-        .expect("it follows");
+        .lineage_fallbacks;
     assert_eq!((fallbacks.missing, fallbacks.invalid), (1, 3));
     let metrics = engine.answer("GET", "/metrics").body;
     let line = metrics
@@ -204,7 +210,7 @@ fn output_replaces_the_copied_lineage() {
 
 #[test]
 fn batch_output_names_all_inputs() {
-    for (count, is_written) in [(1, true), (5, true), (64, true), (65, false)] {
+    for count in [1_usize, 5, 64, 65, 100] {
         let builder = builder(Causal::default().write_lineage())
             .batch_max(100)
             .batch_wait(SECOND);
@@ -214,11 +220,13 @@ fn batch_output_names_all_inputs() {
         engine.feed_all("answers", 0, (0..count).map(|key| (key.to_string(), "x")));
         engine.advance(3 * SECOND);
         assert_eq!(engine.outputs().len(), count);
+        let oldest = count.saturating_sub(64);
+        let prefix = oldest.checked_sub(1).map(|it| format!("answers@..{it}"));
+        let mut expected = Vec::from_iter((oldest..count).map(|it| format!("answers@{it}")));
+        expected.extend(prefix);
+        expected.sort();
         for output in engine.outputs() {
-            assert_eq!(
-                ancestors(&output.headers).map(|all| all.len()),
-                is_written.then_some(count)
-            );
+            assert_eq!(ancestors(&output.headers), Some(expected.clone()));
         }
     }
 }
@@ -266,7 +274,7 @@ fn returning_topic_joins_only_behind_open_ancestors() {
         engine.feed_all("questions", 0, [("a", "stuck"), ("b", "fine")]);
         engine.advance(SECOND).revoke("questions", 0);
         let without = Keyway::builder(client()).group("g").topics(["answers"]);
-        let without = without.causal(Causal::default().follow_lineage());
+        let without = without.causal(Causal::default());
         engine.restart_as(without.handler(handle)).expect("valid");
         engine.feed_record(answer(0, ancestor, 1)).advance(SECOND);
         assert_eq!(started_answers(&engine), [0]);
@@ -275,4 +283,69 @@ fn returning_topic_joins_only_behind_open_ancestors() {
         let ended = engine.assign("questions", 0).advance(SECOND).ended();
         assert_eq!(ended.is_some(), stops, "{ended:?}");
     }
+}
+
+/// Returns a follower with a rider of this size, whose senders have also read 100 partitions of another topic.
+fn beside_rider(bytes: std::sync::Arc<AtomicUsize>) -> TestEngine {
+    let mut engine = engine(follower().rider(move |_| Some(vec![7; bytes.load(Relaxed)])));
+    let elsewhere = Vec::from_iter((0..100).map(|partition| ("elsewhere", partition, 0)));
+    let first = TestRecord::new("answers", 1).header(HEADER, encode_causes(&elsewhere));
+    feed_questions(&mut engine, 3, |key| key == 0);
+    engine
+        .feed_record(first)
+        .assign("answers", 0)
+        .advance(SECOND);
+    engine
+}
+
+#[test]
+fn lineages_leave_space_for_the_rider() {
+    for (bytes, started) in [(1, 2), (1_600, 2), (2_200, 1), (2_800, 1)] {
+        let mut engine = beside_rider(AtomicUsize::new(bytes).into());
+        engine.feed_record(answer(0, 1, 2)).advance(SECOND);
+        assert_eq!(started_answers(&engine).len(), started, "{bytes} bytes");
+        let causal = engine.status().causal.clone().expect("causal delivery");
+        assert_eq!(causal.lineage_fallbacks.shard_full, 2 - started as u64);
+    }
+}
+
+#[test]
+fn growing_rider_gets_the_space_back() {
+    let bytes = std::sync::Arc::new(AtomicUsize::new(1));
+    let mut engine = beside_rider(bytes.clone());
+    let names_questions = |engine: &TestEngine| {
+        [("questions", 0), ("answers", 0), ("answers", 1)]
+            .into_iter()
+            .any(|(topic, partition)| {
+                let commit = engine.committed(topic, partition).expect("a commit");
+                let offset = keyway_offsets::Offset::new(commit.offset).expect("an offset");
+                let rider = keyway_rider::read(offset, commit.metadata.as_bytes(), 1 << 20).rider;
+                let shard = keyway_causal::Shard::of(&rider).expect("a shard");
+                shard
+                    .learned
+                    .iter()
+                    .any(|it| it.0.topic() == topic_id("questions"))
+            })
+    };
+    let progress = |engine: &mut TestEngine| {
+        for _ in 0..3 {
+            engine
+                .feed("questions", 0, "x", "")
+                .feed("answers", 0, "x", "");
+            engine.feed("answers", 1, "x", "").advance(SECOND);
+        }
+    };
+    engine.feed_record(answer(0, 1, 2));
+    bytes.store(2_000, Relaxed);
+    progress(&mut engine);
+    assert!(names_questions(&engine), "the cause is not committed yet");
+    let stuck = engine
+        .attempts()
+        .into_iter()
+        .find(|it| it.id.topic == "questions");
+    engine
+        .give_up(&stuck.expect("an attempt").id)
+        .expect("given up");
+    progress(&mut engine);
+    assert!(!names_questions(&engine));
 }

@@ -67,10 +67,13 @@ impl Traffic {
         }
         let status = engine.advance(5 * SECOND).status();
         assert_eq!(status.completed, 600);
-        let problems = status.troubles.iter().map(|trouble| {
-            assert_eq!(trouble.kind.name(), "partitioner_mismatch");
-            trouble.error.clone().expect("an explanation")
-        });
+        let troubles = status.troubles.iter();
+        let problems = troubles
+            .filter(|it| it.kind.name() != "no_stamps")
+            .map(|trouble| {
+                assert_eq!(trouble.kind.name(), "partitioner_mismatch");
+                trouble.error.clone().expect("an explanation")
+            });
         problems.collect()
     }
 }

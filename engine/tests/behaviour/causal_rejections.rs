@@ -199,7 +199,7 @@ fn dead_letter_releases_effects() {
 /// The next question of the bad one's key runs again behind each retry. Its descendant must not.
 #[test]
 fn descendant_of_a_later_record_runs_again_once() {
-    let mut engine = with_bad_question(builder(Causal::default().follow_lineage()));
+    let mut engine = with_bad_question(builder(Causal::default()));
     engine.feed("questions", 0, "q", "next");
     let mut lineage = Lineage::default();
     let channel = Channel::new(topic_id("questions"), 0).expect("a partition");

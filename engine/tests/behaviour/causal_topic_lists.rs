@@ -148,6 +148,9 @@ fn deleted_holder_loses_the_frontier() {
             .ended()
             .expect("it has stopped")
             .expect_err("a lost frontier");
-        assert!(error.to_string().contains("causal shard"), "{error}");
+        assert!(
+            error.to_string().contains("`rebuild_lost_frontier`"),
+            "{error}"
+        );
     }
 }

@@ -107,7 +107,7 @@ impl Search<'_> {
                 return Ok(());
             };
             // Other stops leave every commit as it is. These two come after the member has processed records.
-            let has_run = error.contains("causal shard")
+            let has_run = error.contains("`accept_lost_frontier`")
                 || matches!(self.program.bug, Bug::Apply | Bug::Encode);
             match previous.take().filter(|_| !has_run && self.rng.bool()) {
                 Some(previous) => {
@@ -115,7 +115,7 @@ impl Search<'_> {
                     self.program = previous;
                     let error = self
                         .start(end)?
-                        .filter(|error| !error.contains("causal shard"));
+                        .filter(|error| !error.contains("`accept_lost_frontier`"));
                     ensure!(error.is_none(), "rollback: {error:?}");
                 }
                 None => self.apply_remedy(&error)?,
@@ -153,10 +153,10 @@ impl Search<'_> {
             self.oracle.on_incident(Incident::RecreateChangelogs);
             self.oracle.forget_totals();
             "new changelog"
-        } else if error.contains("causal shard") {
+        } else if error.contains("`accept_lost_frontier`") {
             program.accepts_lost_frontier = true;
             "accept a lost frontier"
-        } else if error.contains("to be skipped") {
+        } else if error.contains("`skip_joined`") {
             program.skips_joined = true;
             "skip joined"
         } else if error.contains("deferred keys") {

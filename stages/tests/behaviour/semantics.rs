@@ -204,27 +204,39 @@ fn fold_needs_keys_and_allows_empty_one() {
 }
 
 #[test]
-fn only_stateless_stages_write_lineages() {
+fn stages_choose_their_lineages() {
     let emit = |text: &str| TEXTS.send("a".into(), text.into());
     let stateless = Stage::named("stateless").on(WORDS, move |_| emit("stateless"));
     let ticking = Stage::named("ticking").ticks("ticks", SECOND, move |_| emit("tick"));
-    // Nor can the fold's own settings turn them on.
+    // The fold's own settings can't narrow its lineages.
     let writes = || Causal::default().write_lineage();
     let mut test = application_of(joining_stage().configure(move |engine| engine.causal(writes())))
         .stage(stateless.sink(TEXTS))
         .stage(ticking.sink(TEXTS))
-        .causal(writes())
+        .causal(Causal::default())
         .test();
-    test.send_words("a", "X").advance(SECOND);
+    test.send_words("a", "X Y").advance(SECOND);
     let mut seen = std::collections::BTreeSet::new();
     for record in test.cluster().records("texts") {
-        let lineage = record.header(keyway::causality::LINEAGE_HEADER).unwrap();
+        let headers = || {
+            record
+                .headers()
+                .unwrap()
+                .map(|it| (it.name_bytes(), it.value()))
+        };
+        let stamp = keyway_causal::find_causes(headers()).unwrap().unwrap();
+        let lineage = keyway_causal::Lineage::find(headers(), &stamp).unwrap();
         seen.insert((
             String::from_utf8_lossy(record.value().unwrap()).into_owned(),
-            lineage.is_some(),
+            lineage.map(|it| it.ancestors().count()),
         ));
     }
-    let expected = [("X", false), ("stateless", true), ("tick", false)];
+    let expected = [
+        ("X", Some(1)),
+        ("XY", Some(2)),
+        ("stateless", Some(1)),
+        ("tick", None),
+    ];
     assert_eq!(
         Vec::from_iter(seen),
         expected.map(|(text, has)| (text.to_owned(), has))

@@ -9,6 +9,7 @@ mod frontier;
 mod many_topics;
 mod order;
 mod rejections;
+mod senders;
 // check: consumer-protocol
 mod topic_changes;
 

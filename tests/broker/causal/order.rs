@@ -302,7 +302,7 @@ fn each_member_names_the_stuck_cause() {
 fn saga_example_finishes_all_but_the_stuck_order() {
     let stdout = command::example("saga", &["--brokers", Cluster::start().bootstrap()]);
     assert!(
-        stdout.contains("with lineages, 99 requests are finished"),
+        stdout.contains("is stuck, 99 requests are finished"),
         "{stdout}"
     );
 }

@@ -36,6 +36,10 @@ struct Saga {
     payments: World<'static>,
     writer_logs: Vec<EventLog>,
     follower_logs: Vec<EventLog>,
+    /// How the writer names its outputs' causes.
+    writer_options: &'static [&'static str],
+    /// The options of the last release's follower. The current one always follows lineages.
+    old_options: &'static [&'static str],
 }
 
 impl Saga {
@@ -49,6 +53,8 @@ impl Saga {
             payments,
             writer_logs: Vec::new(),
             follower_logs: Vec::new(),
+            writer_options: &["--causal", "--write-lineage"],
+            old_options: &["--follow-lineage"],
         }
     }
 
@@ -65,7 +71,7 @@ impl Saga {
     /// Runs a writer until this many orders remain. Returns its payments.
     fn write(&mut self, program: &Path, handler: &str, remaining: usize) -> Vec<Received> {
         let options = [
-            &["--causal", "--write-lineage"][..],
+            self.writer_options,
             &["--output", &self.payments.topic, "--handler", handler],
         ];
         let arguments = run_arguments(&self.writer, &options.concat());
@@ -92,8 +98,10 @@ impl Saga {
         handler: &str,
         remaining: [usize; 2],
     ) -> [BTreeSet<i64>; 2] {
+        let is_old = program == released::LAST.keyway();
         let options = [
-            &["--causal", "--follow-lineage"][..],
+            if is_old { self.old_options } else { &[] },
+            &["--causal"],
             &["--topic", &self.payments.topic, "--handler", handler],
         ];
         let arguments = run_arguments(&self.orders, &options.concat());
@@ -112,11 +120,6 @@ impl Saga {
     fn assert_causal_order(&self, log: &EventLog) {
         let topic = self.orders.cluster.topic_id(&self.orders.topic);
         let orders = Channel::from_kafka(topic, 0).expect("a partition");
-        let index = |kind, world: &World<'_>, offset| {
-            let mut events = log.events.iter().map(|it| (it.kind, &it.topic, it.offset));
-            let found = events.position(|it| it == (kind, &world.topic, Offset::new(offset)));
-            found.expect("an event")
-        };
         for payment in self.read_payments() {
             let order = input_of(&payment);
             let headers = || payment.headers.iter().map(|it| (&it.0, it.1.as_deref()));
@@ -133,9 +136,22 @@ impl Saga {
                 .ancestors()
                 .map(|it| (it.channel, it.position.get(), it.is_prefix));
             assert_eq!(Vec::from_iter(ancestors), [(orders, order, false)]);
-            let started = index(Kind::Start, &self.payments, payment.offset);
-            assert!(index(Kind::Done, &self.orders, order) < started, "{order}");
+            self.assert_waited(log, &payment);
         }
+    }
+
+    /// Asserts that a payment started after its order was done.
+    fn assert_waited(&self, log: &EventLog, payment: &Received) {
+        let index = |kind, world: &World<'_>, offset| {
+            let mut events = log.events.iter().map(|it| (it.kind, &it.topic, it.offset));
+            let found = events.position(|it| it == (kind, &world.topic, Offset::new(offset)));
+            found.expect("an event")
+        };
+        let (order, started) = (
+            input_of(payment),
+            index(Kind::Start, &self.payments, payment.offset),
+        );
+        assert!(index(Kind::Done, &self.orders, order) < started, "{order}");
     }
 }
 
@@ -197,4 +213,39 @@ fn takeovers_share_lineages() {
     }
     assert_each_forwarded_once(&saga.writer, &saga.payments.topic);
     assert_each_finished_once(&saga.writer, saga.writer_logs, &PIPELINED);
+}
+
+/// The last release reads the headers of new senders, and takes over from a reader that has followed them, with or without
+/// following them itself.
+#[test]
+#[ignore = "upgrade"]
+fn last_release_reads_new_senders() {
+    let (current, previous) = (command::keyway(), released::LAST.keyway());
+    let stuck_orders = STUCK_KEY_HANDLER.replace("key-0", &format!("key-{STUCK_ORDER}"));
+    let senders: [&[_]; 2] = [&["--stamp-outputs"], &["--causal", "--per-key"]];
+    for (writer_options, follows) in senders.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let mut saga = Saga {
+            writer_options,
+            old_options: if follows { &["--follow-lineage"] } else { &[] },
+            ..Saga::new()
+        };
+        saga.add_orders();
+        saga.write(current, "noop", 0);
+        let blocked = saga.orders.produced().len() / KEYS;
+        saga.follow(
+            if follows { previous } else { current },
+            &stuck_orders,
+            [blocked; 2],
+        );
+        saga.add_orders();
+        saga.write(current, "noop", 0);
+        saga.follow(if follows { current } else { previous }, "noop", [0, 0]);
+        let log = EventLog::merge(saga.follower_logs.clone());
+        for payment in saga.read_payments() {
+            saga.assert_waited(&log, &payment);
+        }
+        for world in [&saga.orders, &saga.payments] {
+            assert_each_finished_once(world, vec![events_of(world, &log)], &CLEAN);
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use keyway_causal::{CausalConfig, CausalGate};
+use keyway_causal::{CausalConfig, CausalGate, KeyHistories};
 use keyway_core::{
     CommitFinished, CommitPlan, Core, Epoch, LaneIndex, Leases, PartitionSlot, RouteId, Sending,
     Staged, Task, Timestamp,
@@ -146,6 +146,9 @@ pub(crate) struct Member {
     pub(crate) failed_lanes: BTreeSet<LaneIndex>,
     /// Every record that a send of this member depends on.
     pub(crate) dependencies: BitSet,
+    pub(crate) histories: Option<Arc<KeyHistories>>,
+    /// The oracle's view of each key's state: the records that have changed it, and their ancestors. It forgets nothing.
+    pub(crate) key_pasts: BTreeMap<u64, BitSet>,
     /// True if part of the group's causal state was missing when this member last read the group's commits. The member
     /// must not send in that case.
     pub(crate) must_not_send: bool,
@@ -155,10 +158,13 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn start(scenario: &Scenario, slots: usize, config: CausalConfig) -> Self {
         let leases = Arc::new(Leases::default());
+        let histories = scenario.generation_records;
+        let histories =
+            histories.map(|records| Arc::new(KeyHistories::with_generations_of(records)));
         let mut core = Core::new(
             scenario.core.clone(),
             Arc::clone(&leases),
-            CausalGate::new(config),
+            CausalGate::new(config).with_key_histories(histories.clone()),
             Timestamp::ZERO,
         );
         for _ in 0..slots {
@@ -180,6 +186,8 @@ impl Member {
             has_outputs: false,
             failed_lanes: BTreeSet::new(),
             dependencies: BitSet::default(),
+            histories,
+            key_pasts: BTreeMap::new(),
             must_not_send: false,
             send_was_blocked: false,
         }

@@ -49,6 +49,15 @@ pub(crate) struct Payload {
     /// The record's index in the run, for the oracle. The core never reads it.
     pub(crate) record: usize,
     pub(crate) headers: Headers,
+    /// With `per_key`: what the outputs of its latest attempt descend from.
+    pub(crate) past: Option<Box<Past>>,
+}
+
+/// The ancestors of an output, as its sender names them and as the oracle knows them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Past {
+    pub(crate) lineage: Lineage,
+    pub(crate) ancestors: BitSet,
 }
 
 impl CarriesCauses for Payload {

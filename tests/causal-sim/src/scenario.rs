@@ -48,8 +48,10 @@ pub(crate) struct Scenario {
     pub(crate) unconsumed_partitions: Vec<u32>,
     /// True if a record waits only for causes in partitions with its own number.
     pub(crate) is_copartitioned: bool,
-    /// True if the members, and the services around them, write and follow lineages.
+    /// True if the members, and the services around them, write lineages.
     pub(crate) has_lineages: bool,
+    /// With `per_key`: the number of records in a generation of key histories.
+    pub(crate) generation_records: Option<usize>,
     /// True if lanes continue while their outputs are sent. Otherwise they wait, as with keyed state.
     pub(crate) runs_ahead: bool,
     pub(crate) members: usize,
@@ -85,6 +87,7 @@ impl Scenario {
             unconsumed_partitions,
             is_copartitioned,
             has_lineages: false,
+            generation_records: None,
             runs_ahead: false,
             members: rng.between(2, 3),
             lanes: rng.pick(&[1, 3, 8]),
@@ -133,6 +136,13 @@ impl Scenario {
         if rng.chance(500) {
             self.add_transactions(rng);
         }
+    }
+
+    /// Makes outputs depend on their key's history. Generations are short, so that keys are forgotten.
+    pub(crate) fn add_key_histories(&mut self, rng: &mut Rng) {
+        self.generation_records = Some(rng.pick(&[1, 3, 8, 1_000]));
+        self.lanes = rng.pick(&[2, 8, 20]);
+        self.rates.output_to_consumed_topic = rng.pick(&[300, 700]);
     }
 
     /// Turns transactions on. In most runs a few outputs fill their buffer, and transactions begin with a slow start.

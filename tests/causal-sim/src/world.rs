@@ -67,6 +67,9 @@ impl World {
         let mut scenario = Scenario::draw(&mut rng);
         if seed % 2 == 1 {
             scenario.add_lineages(&mut rng);
+            if seed % 4 == 3 {
+                scenario.add_key_histories(&mut rng);
+            }
         } else if seed % 8 == 6 {
             scenario.add_transactions(&mut rng);
         }
@@ -76,7 +79,6 @@ impl World {
         let config = CausalConfig {
             scope: Scope {
                 is_copartitioned: scenario.is_copartitioned,
-                follows_lineage: scenario.has_lineages,
             },
             accept_lost_frontier: scenario.accepts_loss,
             ..CausalConfig::default()

@@ -36,7 +36,9 @@ fn min_catches(mutant: Mutant) -> usize {
         Mutant::FirstCommitNotAwaited => 18,
         Mutant::LineageNamesParentOnly | Mutant::LineageUnbound => 40,
         Mutant::LineageDropsStamp | Mutant::ForeignHolesIgnored | Mutant::PrefixIsOneRecord => 20,
-        Mutant::LineageTruncated | Mutant::NarrowedNotStored => 8,
+        Mutant::NarrowedNotStored => 8,
+        Mutant::KeyJoinedForOutputsOnly | Mutant::ForgottenKeyDropped => 30,
+        Mutant::KeyReadBeforeCall | Mutant::FloorReplaced | Mutant::FloorNotInherited => 10,
         Mutant::ForeignMapIgnored | Mutant::RolledBackAncestorCounts => 2,
         // The commits of other partitions also cover the causes of a skipped record, unless their causal state was
         // lost. A scripted case tests the skipped record directly. For rare mutants the table's seed is enough.

@@ -197,7 +197,7 @@ fn start_fold(cluster: &Cluster, from: &str, to: &str) -> Running {
     };
     Application::named(cluster.unique("fold"))
         .topic_names(move |name| names[name].clone())
-        .causal(Causal::default().write_lineage())
+        .causal(Causal::default())
         .stage(Stage::named("fold").fold(FROM, PREVIOUS, step).sink(TO))
         .start(&cluster.client())
         .expect("the fold starts")
@@ -236,13 +236,9 @@ fn check_order(records: &[(&str, Received)], log: &EventLog) {
             .split_once(':')
             .map_or("order", |(service, _)| service);
         *with_lineage.entry(service.to_owned()).or_insert(true) &= has(record, LINEAGE_HEADER);
-        assert!(
-            service != "fold" || !has(record, LINEAGE_HEADER),
-            "a fold has written a lineage"
-        );
         traces.insert((*topic, record.partition, record.offset), trace);
     }
-    for service in ["relay", "batch", "letter", "copy"] {
+    for service in ["relay", "batch", "letter", "copy", "fold"] {
         assert!(
             with_lineage[service],
             "an output of `{service}` has no lineage"

@@ -12,12 +12,9 @@ use keyway_tests::random::Random;
 use keyway_tests::world::Protocol;
 use keyway_tests::{count, wait};
 
-use super::chains::{CONSUMED_TOPICS, Forum, PARTITIONS};
+use super::chains::{Forum, PARTITIONS};
 use super::{Mode, RIDER};
 use crate::fleet::{WAIT_TIMEOUT, new_group, sleep_millis, stop_during_outage};
-
-/// The number of partitions in all consumed topics.
-const ALL_PARTITIONS: usize = PARTITIONS as usize * CONSUMED_TOPICS;
 
 /// Milliseconds between two reads of all event logs. Reading more often would take a core from the members.
 const READ_INTERVAL_MILLIS: u64 = 200;
@@ -28,6 +25,8 @@ pub(crate) struct Members<'f> {
     pub(crate) group: String,
     protocol: Protocol,
     pub(super) mode: Mode,
+    pub(super) topics: Vec<String>,
+    pub(super) output: String,
     /// Further arguments of all members.
     pub(crate) arguments: Vec<String>,
     handler_millis: u64,
@@ -60,6 +59,8 @@ impl<'f> Members<'f> {
             group: new_group(forum.cluster, protocol),
             protocol,
             mode,
+            topics: forum.topics.consumed().to_vec(),
+            output: forum.topics.out().to_owned(),
             arguments: Vec::new(),
             handler_millis: random.below(2..20),
             directory: Some(tempfile::tempdir().expect("a temporary directory")),
@@ -87,13 +88,13 @@ impl<'f> Members<'f> {
             "--handler",
             &format!("sleep:{}ms", self.handler_millis),
             "--output",
-            self.forum.topics.out(),
+            &self.output,
             "--events",
             events.to_str().expect("a UTF-8 path"),
         ]
         .map(str::to_owned)
         .into();
-        for topic in self.forum.topics.consumed() {
+        for topic in &self.topics {
             arguments.extend(["--topic".to_owned(), topic.clone()]);
         }
         arguments.extend(self.arguments.iter().cloned());
@@ -102,7 +103,6 @@ impl<'f> Members<'f> {
                 self.mode.is_copartitioned,
                 "--causal-scope=partition".to_owned(),
             ),
-            (self.mode.has_lineages, "--follow-lineage".to_owned()),
             (self.mode.has_lineages, "--write-lineage".to_owned()),
             (self.mode.is_transactional, "--exactly-once".to_owned()),
             (
@@ -182,16 +182,17 @@ impl<'f> Members<'f> {
 
     /// Waits until the running members own all partitions, and each has at least one.
     pub(crate) fn until_balanced(&mut self) {
+        let partitions = PARTITIONS as usize * self.topics.len();
         let all = wait::try_until(WAIT_TIMEOUT, || {
             sleep_millis(READ_INTERVAL_MILLIS);
             let held = self.owned_partition_counts();
             let is_balanced = held.iter().all(|held| *held > 0)
-                && count::exactly(held.iter().sum::<usize>(), ALL_PARTITIONS);
+                && count::exactly(held.iter().sum::<usize>(), partitions);
             is_balanced.then_some(())
         });
         assert!(
             all.is_some(),
-            "the members own {:?} of {ALL_PARTITIONS} partitions",
+            "the members own {:?} of {partitions} partitions",
             self.owned_partition_counts()
         );
     }

@@ -7,6 +7,8 @@
 mod backlog;
 pub(crate) mod chains;
 // check: consumer-protocol
+mod key_histories;
+// check: consumer-protocol
 mod lineage;
 pub(crate) mod members;
 pub(crate) mod oracle;

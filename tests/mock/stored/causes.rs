@@ -124,11 +124,27 @@ fn clocks_write_the_same_bytes() {
     }
 }
 
+/// The stored record has only a stamp. Today's clock adds a lineage, in a form that each release follows.
+#[test]
+fn oldest_of_65_records_becomes_a_prefix() {
+    let orders = Vec::from_iter((1..=65).map(|offset| ("orders", 0, offset)));
+    let headers = stamped(&[], &orders);
+    assert_eq!(headers[..1], stored_headers("65 records"));
+    assert_eq!(headers, stamped(&orders[..1], &orders[1..]));
+}
+
 /// The bytes may differ, since an engine's stamp depends on its scheduling.
 #[test]
 fn engines_name_the_same_ancestors() {
+    // A merge drops the single records that a prefix covers.
+    let ancestors = |headers: &Headers| {
+        let mut merged = Lineage::default();
+        merged.merge(&lineage(headers).expect("valid").expect("a lineage"));
+        merged
+    };
     for (name, headers) in written_by_engines() {
-        assert_eq!(lineage(&headers), lineage(&stored_headers(name)), "{name}");
+        let stored = stored_headers(name);
+        assert_eq!(ancestors(&headers), ancestors(&stored), "{name}");
     }
 }
 
@@ -158,7 +174,7 @@ fn member_follows_stored_lineages() {
 /// Returns a member that follows lineages. It has read 100 orders, of which one is stuck, and a payment with these headers.
 fn with_stuck_order(stuck: i64, payment: &Headers) -> TestEngine {
     let builder = member(NO_BROKERS, "history", &["orders", "payments"])
-        .causal(Causal::default().follow_lineage())
+        .causal(Causal::default())
         .handler(
             move |record: &Record| match (record.topic(), record.offset()) {
                 ("orders", offset) if offset == stuck => Err("not yet"),
@@ -210,7 +226,6 @@ fn written_by_clocks() -> Vec<(&'static str, Headers)> {
             stamped(&[order(0)], &[order((1 << 62) - 1)]),
         ),
         ("64 records", orders(64)),
-        ("65 records", orders(65)),
         (
             "copied beside another stamp",
             [&prefix[..1], &one[1..]].concat(),

@@ -135,7 +135,7 @@ impl Channels {
 
     /// Records that one record of an owned partition is complete.
     pub(in crate::gate) fn record_completed(&mut self, channel: Channel, offset: Offset) {
-        if self.waiting.count() > 0 {
+        if self.has_narrowed && self.waiting.count() > 0 {
             self.change_completions(channel, |state, due| {
                 state.wake_descendants(offset..=offset, due);
             });

@@ -17,7 +17,7 @@ use crate::api::errors::build::MAX_DURATION;
 use keyway_core::LetterBound;
 
 pub use self::read::{DeadLetter, NoDeadLetter, Story};
-pub(crate) use self::write::header_names::TOPIC as TOPIC_HEADER;
+pub(crate) use self::write::header_names::{REPLAYS as REPLAYS_HEADER, TOPIC as TOPIC_HEADER};
 pub(crate) use self::write::{Origin, OutgoingDeadLetter};
 
 /// A route's dead-letter queue (DLQ): the topic and the format of its records.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use keyway_causal::{CausalStop, StampError};
 
 use crate::base::error_text::logged_error;
-use crate::base::setting_names::{Setting, option_of};
+use crate::base::setting_names::{Advice, Setting, option_of};
 use crate::kafka::{ClientError, TopicPartition};
 
 /// Final statistics of an engine that was shut down on request.
@@ -158,11 +158,11 @@ pub enum StopReason {
         limit: usize,
     },
     /// Causal order can no longer be guaranteed, for this reason.
-    #[error("causal delivery: {0}")]
+    #[error("causal delivery: {}", Advice(&.0.to_string()))]
     Causal(#[from] CausalStop),
     /// An output's causal header would have omitted some of its causes. The input record stays incomplete. To accept
     /// that, use [`Causal::accept_lost_frontier`](crate::Causal::accept_lost_frontier).
-    #[error("causal delivery can't send: {0}")]
+    #[error("causal delivery can't send: {}", Advice(&.0.to_string()))]
     SendingRefused(StampError),
     /// Records were deleted before the group had processed them, with `auto.offset.reset=error` or with causal delivery,
     /// where their effects could start although they never ran. Raise the topic's retention. To continue without them, commit the partition's log start

@@ -41,6 +41,8 @@ struct Attachments {
     spans: Option<Box<Traced>>,
     /// An outcome from an ordered stream, until the record's rerun returns it.
     nack: Option<Box<Outcome>>,
+    /// With `per_key`: the hash of what orders the record.
+    history_key: u64,
 }
 
 impl SharedRecord {
@@ -239,6 +241,19 @@ impl Message {
             }));
         }
         Message::Shared(shared)
+    }
+
+    pub(crate) fn with_history_key(self, key: u64) -> Self {
+        let shared = self.into_shared();
+        lock(&shared.attachments).history_key = key;
+        Message::Shared(shared)
+    }
+
+    pub(crate) fn history_key(&self) -> u64 {
+        match self {
+            Message::Owned(_) => 0,
+            Message::Shared(shared) => lock(&shared.attachments).history_key,
+        }
     }
 
     pub(crate) fn take_nack(&self) -> Option<Outcome> {

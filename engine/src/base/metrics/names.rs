@@ -319,6 +319,8 @@ metrics! {
     CAUSAL_SHARD_BYTES = "keyway_causal_shard_bytes", Gauge;
     /// 1 while sends are rejected because the causal frontier is not yet read or may be lost, else 0.
     CAUSAL_SENDS_REFUSED = "keyway_causal_sends_refused", Gauge;
-    /// With `follow_lineage`: records that waited for their whole stamp instead of their ancestors.
+    /// Records that arrived without a stamp, and so waited for no cause.
+    CAUSAL_UNSTAMPED = "keyway_causal_unstamped_total", Counter [topic];
+    /// Records that waited for their whole stamp instead of their ancestors.
     CAUSAL_LINEAGE_FALLBACKS = "keyway_causal_lineage_fallbacks_total", Counter [reason];
 }

@@ -164,7 +164,7 @@ impl Scan {
         let (message, scope) = (&record.message, self.scope);
         // An unreadable stamp stops the member when it arrives, or was accepted as having no causes.
         let stamp = CausesView::parse(message.causes().ok()??).ok()?;
-        let headers = message.raw_headers().filter(|_| scope.follows_lineage);
+        let headers = message.raw_headers();
         let causes = match headers.and_then(|headers| Lineage::find(headers, &stamp).ok()?) {
             Some(lineage) => {
                 // An ancestor that its own map shows complete does not run again, and says nothing of the holes below it.

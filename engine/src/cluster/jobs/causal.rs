@@ -22,6 +22,8 @@ pub(crate) enum CausalQuery {
         reading: Reading,
         /// For how long earlier polls of this wait have shown no progress.
         stalled_for: Duration,
+        /// True if the commits' hole maps are needed too.
+        with_maps: bool,
     },
 }
 
@@ -67,7 +69,7 @@ pub(crate) enum CausalResponse {
         /// The committed offset of each partition; `None` if it has none. Partitions whose offset fetch failed are
         /// omitted.
         offsets: Vec<(Channel, Option<Offset>)>,
-        /// The valid hole maps in those commits, if the member follows lineages.
+        /// The valid hole maps in those commits, if they were requested.
         maps: Vec<(Channel, HoleMap)>,
         reading: Reading,
         failure: Option<ClientError>,

@@ -58,6 +58,19 @@ fn records_run_on_brokers_without_topic_ids() {
 }
 
 #[test]
+fn stamp_outputs_stops_without_topic_ids() {
+    let broker = broker(1);
+    broker.produce_numbered(TOPIC, 0, 0, 1).expect("produced");
+    broker.set_max_version(MockRequest::Metadata, 9);
+    broker.set_max_version(MockRequest::Fetch, 11);
+    let builder = Keyway::builder(properties(&broker)).topics([TOPIC]);
+    let keyway = builder.stamp_outputs().handler(|_: &Record| ()).build();
+    let engine = keyway.expect("valid settings").start().expect("started");
+    let error = engine.wait().expect_err("it stops").to_string();
+    assert!(error.contains("Kafka 2.8"), "{error}");
+}
+
+#[test]
 fn late_topic_id_reaches_the_records() {
     let broker = broker(1);
     broker.produce_numbered(TOPIC, 0, 0, 1).expect("produced");

@@ -334,6 +334,7 @@ impl MetadataEncoder {
                             "the state's bytes, even if they exceed `max_bytes`",
                         );
                     }
+                    owned.record_rider_size(bytes.as_deref());
                     let bytes = bytes.filter(|bytes| !bytes.is_empty());
                     return Some(bytes.map_or(Rider::None, Rider::Present));
                 }
@@ -443,6 +444,7 @@ fn record_supplied(owned: &OwnedPartitions, assignment: AssignmentId, result: &C
     match result {
         Ok(None) => owned.record_supplied(assignment, Rider::None),
         Ok(Some(bytes)) if !bytes.is_empty() => {
+            owned.record_rider_size(Some(bytes));
             owned.record_supplied(assignment, Rider::Present(bytes.clone()));
         }
         _ => {}

@@ -13,6 +13,7 @@ pub(super) fn check_conflicts(settings: &Settings) -> Result<(), BuildError> {
     check_statistics(settings)?;
     check_ordered_stream(settings)?;
     check_output_cluster(settings)?;
+    check_stamp_outputs(settings)?;
     check_external_offsets(settings)
 }
 
@@ -98,6 +99,33 @@ fn check_output_cluster(settings: &Settings) -> Result<(), BuildError> {
             (
                 settings.causal.is_some(),
                 "causal headers name offsets that the other cluster does not have: leave `causal` off",
+            ),
+        ],
+    )
+}
+
+fn check_stamp_outputs(settings: &Settings) -> Result<(), BuildError> {
+    if !settings.stamps_outputs {
+        return Ok(());
+    }
+    reject(
+        "stamp_outputs",
+        &[
+            (
+                settings.causal.is_some(),
+                "`causal` stamps the outputs itself: set `write_lineage` instead",
+            ),
+            (
+                settings.output_cluster.is_some(),
+                "stamps name offsets that the cluster of `write_to` does not have: leave it off",
+            ),
+            (
+                settings.routes.iter().any(|route| route.needs.is_keyed),
+                "a keyed handler's outputs depend on their key's earlier records: use `causal` with `per_key` instead",
+            ),
+            (
+                settings.hooks.commit_outputs.is_some(),
+                "the outputs of `commit_outputs` depend on many records: use `causal` instead",
             ),
         ],
     )

@@ -263,8 +263,24 @@ impl Builder {
 impl Builder {
     /// Turns on causal delivery: a record starts only when everything that caused it is done, and every record that is sent
     /// names its causes. It needs all topics by name, no patterns. Default: off.
+    ///
+    /// Only records with a stamp wait. So their senders need [`stamp_outputs`](Self::stamp_outputs), or causal delivery too.
     pub fn causal(mut self, causal: Causal) -> Self {
         self.causal = Some(causal);
+        self
+    }
+
+    /// Stamps each output with its causes, so that a [causal](Self::causal) reader runs it only after its input and that
+    /// input's ancestors. Default: off.
+    ///
+    /// The engine waits for nothing and stores nothing, so a rolling deploy turns it on. This is a promise that an output
+    /// depends only on its input record, or on the records of its batch. If the handler keeps state, use [`Causal::per_key`].
+    ///
+    /// A record whose stamp can't be read is given up without a call. Dead letters keep their record's stamp.
+    /// It needs Kafka 2.8, and can't be combined with `causal`, `write_to`, keyed handlers or `commit_outputs`.
+    #[doc(alias("lineage", "causes"))]
+    pub fn stamp_outputs(mut self) -> Self {
+        self.stamps_outputs = true;
         self
     }
 }

@@ -275,6 +275,7 @@ impl Builder {
                 group_rate: self.group_rate,
                 riders,
                 causal,
+                stamps_outputs: self.stamps_outputs,
                 observer,
                 stages_done_records: self.hooks.commit_outputs.is_some()
                     || (is_keyed && transactional),
@@ -375,6 +376,14 @@ impl Builder {
                 "topic_pattern",
                 "all topics of the group must be known from the start: name each of them",
             );
+        }
+        let mut stamped = causal.stamped_topics.iter().flatten();
+        if let Some(topic) = stamped.find(|topic| !subscription.reads(topic)) {
+            return Err(BuildError::OutOfRange {
+                setting: "require_stamps",
+                value: format!("`{topic}`"),
+                expected: "a topic that the group reads",
+            });
         }
         let has_dead_letters = routes.iter().any(|route| route.dead_letters.is_some());
         if has_dead_letters && !causal.dead_letters_settle {

@@ -6,7 +6,7 @@
 //!   member B:                 polls sooner --> releases --> commits early
 //! ```
 //!
-//! The coordinator is shared with other groups. So live traffic and a stuck cause cost it nothing extra, and the requests for a
+//! The coordinator is shared with other groups. So live traffic that keeps up and a stuck cause cost it nothing extra, and the requests for a
 //! backlog are rate limited. One request of each kind is in flight, so a distant or busy coordinator gets fewer.
 
 use std::time::Duration;

@@ -8,6 +8,9 @@
 //! group's time lag stays in its range. So a backlog is what the log has at the assignment, or while the lag is far above that of the
 //! last backlog.
 //!
+//! An endless chain is different: it has a link for every few records, and falls behind at the pace of ordinary steps. So any
+//! lag above that of a few steps counts.
+//!
 //! The lag is measured in rounds: each takes the log end, and lasts until the head has reached it. That needs no record
 //! timestamps, which can be event times.
 
@@ -20,6 +23,9 @@ use keyway_offsets::Offset;
 /// The min time lag at which live traffic becomes a backlog. Bursts of slow calls make lags of many seconds in a group
 /// that keeps up.
 const MIN_LAG_THRESHOLD: Duration = Duration::from_secs(60);
+
+/// The time lag from which an endless chain is a backlog: that of three ordinary steps.
+const CHAIN_LAG_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// A lag that remains after a backlog may come from slow handlers. The next backlog needs this many times as much.
 const LAG_THRESHOLD_FACTOR: u32 = 2;
@@ -106,17 +112,20 @@ impl Backlogs {
     }
 
     /// Takes the lowest waiting offset of each partition. Returns true if one has advanced within a backlog since the
-    /// last call.
+    /// last call. `is_chain` is true if the records are part of an endless chain.
     pub(super) fn check(
         &mut self,
         heads: impl Iterator<Item = (PartitionSlot, Offset)>,
         log_end: impl Fn(PartitionSlot) -> Offset,
+        is_chain: bool,
         now: Timestamp,
     ) -> bool {
         let mut has_advanced = false;
         for (slot, head) in heads {
             if let Some(backlog) = self.partitions.get_mut(&slot) {
-                has_advanced |= backlog.check(head, || log_end(slot), &mut self.threshold, now);
+                let is_behind = is_chain && backlog.round.lag >= CHAIN_LAG_THRESHOLD;
+                let has_moved = backlog.check(head, || log_end(slot), &mut self.threshold, now);
+                has_advanced |= has_moved && (is_behind || head < backlog.end);
             }
         }
         has_advanced
@@ -124,6 +133,7 @@ impl Backlogs {
 }
 
 impl Backlog {
+    /// Returns true if the head has advanced.
     fn check(
         &mut self,
         head: Offset,
@@ -139,8 +149,7 @@ impl Backlog {
         if self.round.lag >= threshold.lag {
             self.end = log_end();
         }
-        let has_moved = self.head.replace(head).is_some_and(|last| last < head);
-        has_moved && head < self.end
+        self.head.replace(head).is_some_and(|last| last < head)
     }
 }
 
@@ -167,7 +176,7 @@ mod tests {
                 let head = stuck.unwrap_or(if is_draining { now - 30 } else { now });
                 (PartitionSlot(partition), offset(head))
             });
-            backlogs.check(heads, |_| offset(now + 1), time(now))
+            backlogs.check(heads, |_| offset(now + 1), false, time(now))
         };
         (0..seconds).filter(advances).collect()
     }

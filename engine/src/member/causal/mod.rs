@@ -12,6 +12,7 @@
 mod acceleration;
 mod backlog;
 mod blocked;
+mod missing_stamps;
 mod peers;
 mod polls;
 mod start;
@@ -28,6 +29,7 @@ use keyway_offsets::Offset;
 use keyway_rider::descriptor::{GatedTopics, fingerprint};
 
 use self::blocked::BlockedRestores;
+use self::missing_stamps::MissingStamps;
 use self::peers::Peers;
 use self::polls::CommitPolls;
 use self::start::Joins;
@@ -56,6 +58,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// broker.
 const UNKNOWN_TOPIC_THRESHOLD: u32 = 2;
 
+/// The bytes that a shard leaves for the failure ledger: its crash marks, and the attempts of some records.
+const LEDGER_BYTES: usize = 256;
+
 /// The state of causal delivery's requests to the cluster.
 pub(crate) struct Causal {
     subscription: Arc<Subscription>,
@@ -72,6 +77,9 @@ pub(crate) struct Causal {
     deletions: Deletions,
     topic_lists: TopicLists,
     stats: Stats,
+    missing_stamps: MissingStamps,
+    /// [`LEDGER_BYTES`] with `remember_failures`, else 0.
+    ledger_bytes: usize,
 }
 
 #[derive(Default)]
@@ -113,11 +121,21 @@ impl Causal {
             deletions: Deletions::default(),
             topic_lists: TopicLists::default(),
             stats: Stats::default(),
+            missing_stamps: MissingStamps::new(causal.stamped_topics.is_none()),
+            ledger_bytes: usize::from(settings.remembers_failures) * LEDGER_BYTES,
         })
     }
 
-    pub(super) fn trouble(&self, now: Timestamp) -> Option<Trouble> {
-        self.peers.trouble(now)
+    pub(super) fn troubles(&self, now: Timestamp) -> impl Iterator<Item = Trouble> + use<> {
+        let missing_stamps = self.missing_stamps.trouble(now);
+        self.peers.trouble(now).into_iter().chain(missing_stamps)
+    }
+
+    /// Tells the gate how much of a commit's metadata its shard has to leave for the other sections.
+    pub(super) fn reserve_beside_shard(&self, core: &mut EngineCore, cx: &Context) {
+        if let Some(gate) = core.gate_mut().as_causal_mut() {
+            gate.reserve_beside_shard(cx.owned.largest_rider() + self.ledger_bytes);
+        }
     }
 
     /// `stored` is what the partition's commit says of the group's topics.

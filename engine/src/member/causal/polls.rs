@@ -139,7 +139,8 @@ impl CommitPolls {
             let fetched = cluster.log_end(slots.partition(slot)).and_then(Offset::new);
             core.position(slot).max(fetched.unwrap_or(Offset::ZERO))
         };
-        if self.backlogs.check(gate.waiting_heads(), log_end, now) {
+        let (heads, is_chain) = (gate.waiting_heads(), gate.has_endless_chain());
+        if self.backlogs.check(heads, log_end, is_chain, now) {
             self.acceleration.on_backlog_advanced(now);
         }
     }
@@ -177,6 +178,7 @@ impl CommitPolls {
             channels,
             reading,
             stalled_for: self.stalled_for(now),
+            with_maps: gate.needs_foreign_maps(),
         });
     }
 }

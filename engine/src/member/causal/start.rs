@@ -108,6 +108,7 @@ impl Causal {
             let position = delivered.position();
             if position.next() > resume_at && !self.joins.may_skip {
                 return Err(StopReason::Causal(CausalStop::ChannelJoined {
+                    topic: partition.topic.to_string(),
                     channel,
                     position,
                 }));

@@ -10,6 +10,7 @@ use keyway_offsets::Offset;
 use super::Causal;
 use crate::api::causal_status::{CausalStatus, Cause, HeldHead};
 use crate::base::runbook;
+use crate::base::setting_names::Advice;
 use crate::kafka::TopicPartition;
 use crate::member::slots::Slots;
 
@@ -35,6 +36,7 @@ impl Causal {
         slots: &Slots,
         now: Timestamp,
     ) -> CausalStatus {
+        self.missing_stamps.check(gate, now);
         let status = gate.status();
         let since = &mut self.stats.held_since;
         since.retain(|head, _| {
@@ -70,10 +72,14 @@ impl Causal {
             shard_bytes: status.shard_bytes,
             shard_budget: gate.config().shard_budget,
             stamps: status.counters.stamps,
-            sends_refused: status.sends_refused.map(|why| why.to_string()),
+            sends_refused: (status.sends_refused).map(|why| Advice(&why.to_string()).to_string()),
             demotions: self.stats.restart_count,
             rebuilding: self.stats.scanned_records,
             lineage_fallbacks: status.lineage_fallbacks,
+            unstamped: (gate.unstamped())
+                .map(|(topic, count)| (topic.to_owned(), count))
+                .collect(),
+            has_endless_chain: gate.has_endless_chain(),
             failure: self.last_error.clone(),
         };
         self.warn_if_near_budget(&status, now);

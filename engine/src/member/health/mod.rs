@@ -396,7 +396,7 @@ impl HealthMonitor {
         of_topics.extend_from_slice(view.overdue_acks);
         of_topics.extend(self.fetch_states.troubles(&status, now));
         of_topics.extend(view.membership.unowned_troubles(now));
-        of_topics.extend(view.causal.and_then(|causal| causal.trouble(now)));
+        of_topics.extend(view.causal.iter().flat_map(|causal| causal.troubles(now)));
         of_topics.extend(view.stages.merge_troubles(view.core, cx, now));
         of_topics.extend(
             detectors

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use keyway_core::{Arrival, Epoch, LaneId, LaneIndex, LaneNames, Ordering, PartitionSlot, TaskRef};
-use keyway_offsets::Offset;
+use keyway_offsets::{KeySelector, Offset};
 
 use super::order_conflicts::OrderConflicts;
 use crate::api::errors::stop::StopReason;
 use crate::api::record::{Message, Record};
 use crate::base::panics::caught;
 use crate::config::budget::buffered_bytes;
+use crate::config::causal::OutputCauses;
 use crate::config::resolved::Settings;
 use crate::config::route::{LaneRule, RoutePlan};
 use crate::kafka::NativeRecord;
@@ -20,6 +21,8 @@ pub(super) struct LaneAssigner {
     /// The rule of each route.
     rules: Vec<LaneRule>,
     hasher: LaneNames,
+    /// True if each record needs the key of its history, for `per_key`.
+    keeps_histories: bool,
     pub(super) conflicts: OrderConflicts,
 }
 
@@ -29,6 +32,8 @@ impl LaneAssigner {
         Self {
             rules: routes.map(RoutePlan::lane_rule).collect(),
             hasher: LaneNames::new(seed),
+            keeps_histories: (settings.causal.as_ref())
+                .is_some_and(|it| it.causal.output_causes == OutputCauses::Key),
             conflicts: OrderConflicts::default(),
         }
     }
@@ -64,7 +69,11 @@ impl LaneAssigner {
         match &self.rules[cx.slots.route(slot).index()] {
             LaneRule::Ordering(ordering) => {
                 let lane = self.hasher.lane(*ordering, slot, offset, record.key());
-                Ok((lane, Message::from(record)))
+                let key = |message: &Message| match ordering {
+                    Ordering::Partition => Some(message.native().partition().unsigned_abs().into()),
+                    _ => message.key().map(KeySelector::hash),
+                };
+                Ok(self.with_history(lane, Message::from(record), key))
             }
             LaneRule::Selector(selector) => {
                 let mut has_header_rule = false;
@@ -84,7 +93,7 @@ impl LaneAssigner {
                     self.conflicts
                         .observe(slot, offset, self.hasher.keyed(slot, key), lane);
                 }
-                Ok((lane, Message::from(record)))
+                Ok(self.with_history(lane, Message::from(record), |_| hash))
             }
             LaneRule::Custom(lane_fn) => {
                 let record = user_record(record, slot, offset, cx);
@@ -96,9 +105,26 @@ impl LaneAssigner {
                     offset: offset.get(),
                     panic,
                 })?;
-                Ok((self.hasher.keyed(slot, &value.to_le_bytes()), message))
+                let hash = KeySelector::hash(&value.to_le_bytes());
+                Ok(self.with_history(self.hasher.hashed(slot, hash), message, |_| Some(hash)))
             }
         }
+    }
+
+    /// Adds the key of the record's history, if that is needed. Unlike a lane, it is the same in all topics. A record without
+    /// a `key` has a lane and a history of its own.
+    #[inline]
+    fn with_history(
+        &self,
+        lane: LaneId,
+        message: Message,
+        key: impl FnOnce(&Message) -> Option<u64>,
+    ) -> (LaneId, Message) {
+        if !self.keeps_histories {
+            return (lane, message);
+        }
+        let key = key(&message).unwrap_or(lane.0);
+        (lane, message.with_history_key(key))
     }
 }
 

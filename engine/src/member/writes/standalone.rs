@@ -6,11 +6,15 @@ use super::Writes;
 use crate::api::hooks::{SendError, SendRequest};
 use crate::cluster::Cluster;
 use crate::cluster::jobs::writes::SendJob;
+use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 
 impl Writes {
     /// Queues outputs that the application sends without an input record.
-    pub(crate) fn queue_standalone(&mut self, request: SendRequest) {
+    pub(crate) fn queue_standalone(&mut self, cx: &Context, mut request: SendRequest) {
+        if let Some(stamping) = cx.shared.stamping() {
+            stamping.stamp_standalone(&mut request.outputs);
+        }
         self.standalone.push(request);
     }
 

@@ -56,6 +56,7 @@ pub(super) fn status(status: &Status, health: &Health, detailed: Option<&TopicPa
     all["waits"] = waits_json(status);
     all["admin_api"] = member_info.admin_api.into();
     all["accelerated"] = status.causal.as_ref().map(|it| it.accelerated).into();
+    all["unstamped"] = json!(status.causal.as_ref().map(|it| &it.unstamped));
     all["group_partitions"] = status.group_partitions.into();
     all["ownership"] = json!({"state": status.ownership.name(), "error": status.ownership.error()});
     all["longest_lanes"] = status.longest_lanes.iter().map(lane_json).collect();

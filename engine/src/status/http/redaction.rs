@@ -68,6 +68,7 @@ fn is_own_text(kind: TroubleKind) -> bool {
             | CatchUpFails
             | PartitionerMismatch
             | MembersDiffer
+            | NoStamps
             | WaitsForSource
             | FetchThrottled
             | CircuitFlaps

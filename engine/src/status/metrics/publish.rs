@@ -225,14 +225,16 @@ fn publish_causal(causal: &CausalStatus) {
     ] {
         set_gauge(name, value as f64);
     }
-    if let Some(fallbacks) = causal.lineage_fallbacks {
-        for (reason, total) in [
-            ("missing", fallbacks.missing),
-            ("invalid", fallbacks.invalid),
-            ("shard_full", fallbacks.shard_full),
-        ] {
-            series(CAUSAL_LINEAGE_FALLBACKS, &[reason]).raise_counter_to(total);
-        }
+    let fallbacks = causal.lineage_fallbacks;
+    for (reason, total) in [
+        ("missing", fallbacks.missing),
+        ("invalid", fallbacks.invalid),
+        ("shard_full", fallbacks.shard_full),
+    ] {
+        series(CAUSAL_LINEAGE_FALLBACKS, &[reason]).raise_counter_to(total);
+    }
+    for (topic, total) in &causal.unstamped {
+        series(CAUSAL_UNSTAMPED, &[topic]).raise_counter_to(*total);
     }
     let longest = causal.longest_hold.unwrap_or_default();
     set_gauge(CAUSAL_LONGEST_HOLD, longest.as_secs_f64());

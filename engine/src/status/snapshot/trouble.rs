@@ -121,6 +121,8 @@ pub enum TroubleKind {
     PartitionerMismatch,
     /// A running member of this causal group has other topics, or no causal delivery, so effects can start before their causes.
     MembersDiffer,
+    /// This causal member has received records of several topics, and none had a stamp, so nothing orders them.
+    NoStamps,
     /// Records wait for a cause that fails or hangs in this member, or has not completed for 10 s beyond the commit interval.
     /// The trouble's topic, partition and offset are those of the cause.
     WaitsForCause,
@@ -146,7 +148,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 36] = [
+    pub(crate) const OF_MEMBERS: [Self; 37] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -175,6 +177,7 @@ impl TroubleKind {
         Self::OrderConflict,
         Self::PartitionerMismatch,
         Self::MembersDiffer,
+        Self::NoStamps,
         Self::WaitsForCause,
         Self::WaitsForSource,
         Self::FetchThrottled,
@@ -263,6 +266,7 @@ impl TroubleKind {
                 MEMBERS_DIFFER,
                 "the members of a causal group differ",
             ],
+            Self::NoStamps => ["no_stamps", NO_STAMPS, "no record has a stamp"],
             Self::OnHold => ["on_hold", ON_HOLD, "a record is on hold"],
             Self::MetadataNotStored => [
                 "metadata_not_stored",

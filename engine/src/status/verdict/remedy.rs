@@ -23,6 +23,10 @@ const MAX_NAMED_RECORDS: usize = 3;
 const BLOCKED_RUNTIME: &str = "An async handler blocks the threads of its tokio runtime, so more concurrency won't help. Use \
                                `handler` for blocking code, or move that code into `spawn_blocking`.";
 
+const ENDLESS_CHAIN: &str = "The causes form a chain: they flow back to their own topic, so each request waits for earlier ones, \
+                             and more members won't help. In the senders, set `stamp_outputs` (--stamp-outputs) if an output \
+                             depends only on its input, or `per_key` (--per-key) if they keep state for each key.";
+
 const MANY_BAD_RECORDS: &str = "If there are many, return `give_up` for them (--reject-status) or set `Retry::strict` \
                                 (--retry-strict), with limits on dead letters that allow them all.";
 
@@ -48,6 +52,7 @@ pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
             call.offset
         ),
         _ if awaits_calls && status.is_runtime_blocked => return BLOCKED_RUNTIME.to_owned(),
+        _ if reason == WaitReason::Causes && is_slowed_by_chain(status) => ENDLESS_CHAIN.to_owned(),
         _ if reason == WaitReason::CircuitBreaker => {
             status.waiting.remedy(reason).to_owned() + &if_records_are_bad(status)
         }
@@ -82,6 +87,15 @@ fn if_records_are_bad(status: &Status) -> String {
         " If it works, bad records block all keys: give them up, beginning with {}. {MANY_BAD_RECORDS}",
         places.join(", ")
     )
+}
+
+/// A chain that does not advance waits for a stuck cause instead.
+fn is_slowed_by_chain(status: &Status) -> bool {
+    let has_chain = status
+        .causal
+        .as_ref()
+        .is_some_and(|it| it.has_endless_chain);
+    has_chain && status.waiting.stalled_for < EVIDENCE_GRACE
 }
 
 fn is_blocked(status: &Status, age: Duration) -> bool {

@@ -44,6 +44,8 @@ struct Pair {
     ends: [i64; 2],
     /// How often the members see each other's commits. Long tests take long steps.
     step_millis: u32,
+    /// True if a stamp also names its own topic, as when real services' causes flow back.
+    has_whole_stamps: bool,
 }
 
 impl Pair {
@@ -59,15 +61,18 @@ impl Pair {
             members,
             ends: [0; 2],
             step_millis,
+            has_whole_stamps: false,
         }
     }
 
     /// Appends a record whose cause, if it has one, is the other topic's last record.
     fn append(&mut self, member: usize, has_cause: bool, millis: u32) {
         let mut causes = Causes::default();
-        if let Some(position) = Position::new(self.ends[1 - member] - 1).filter(|_| has_cause) {
-            let channel = Channel::new(topic_id(TOPICS[1 - member]), 0);
-            causes.merge(channel.expect("a partition"), position);
+        for (topic, is_named) in [(1 - member, has_cause), (member, self.has_whole_stamps)] {
+            if let Some(position) = Position::new(self.ends[topic] - 1).filter(|_| is_named) {
+                let channel = Channel::new(topic_id(TOPICS[topic]), 0);
+                causes.merge(channel.expect("a partition"), position);
+            }
         }
         let record = TestRecord::new(TOPICS[member], 0)
             .key(self.ends[member].to_string())
@@ -350,6 +355,53 @@ fn live_traffic_that_falls_behind_is_accelerated() {
     let catches_up_at = (0..200).find(|_| second(&mut pair) > 40);
     assert!(catches_up_at >= Some(60), "{catches_up_at:?}");
     assert!(pair.is_accelerated());
+}
+
+/// Returns a pair with an endless chain, and a function that runs a second in which this many records arrive.
+fn live_chain(builder: fn() -> Builder, step_millis: u32) -> (Pair, fn(&mut Pair, u32)) {
+    let mut pair = Pair::new(builder, step_millis);
+    pair.has_whole_stamps = true;
+    pair.start();
+    (pair, |pair, rate| {
+        pair.second_with(|pair, millis| {
+            let due = (millis + pair.step_millis) * rate / 2_000;
+            pair.append_chain(2 * (due - millis * rate / 2_000) as usize);
+        });
+    })
+}
+
+#[test]
+fn endless_chain_keeps_up() {
+    for rate in [20, 40, 60] {
+        let (mut pair, second) = live_chain(builder, 5);
+        for elapsed in 1..=20 {
+            second(&mut pair, rate);
+            let behind = elapsed * rate - pair.started() as u32;
+            assert!(behind < 2 * rate, "{behind} after {elapsed} s at {rate}");
+        }
+        // At this rate, ordinary steps are enough.
+        (0..4).for_each(|_| second(&mut pair, 2));
+        for _ in 0..5 {
+            second(&mut pair, 2);
+            assert!(!pair.is_accelerated(), "after {rate}");
+        }
+    }
+}
+
+#[test]
+fn status_names_the_remedy_for_a_chain() {
+    for has_whole_stamps in [true, false] {
+        let (mut pair, second) = live_chain(unaccelerated, 50);
+        pair.has_whole_stamps = has_whole_stamps;
+        (0..90).for_each(|_| second(&mut pair, 80));
+        let page = pair.members[0].answer("GET", "/status").body;
+        let page: serde_json::Value = serde_json::from_str(&page).expect("JSON");
+        let verdict = page["verdict"].to_string();
+        assert!(verdict.contains("falls_behind"), "{verdict}");
+        for words in ["form a chain", "stamp_outputs", "per_key"] {
+            assert_eq!(verdict.contains(words), has_whole_stamps, "{verdict}");
+        }
+    }
 }
 
 #[test]

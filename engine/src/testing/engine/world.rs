@@ -280,6 +280,15 @@ impl TestEngine {
         }
     }
 
+    /// Fetches nothing of this topic for `time` from now, as if its partitions' leader were slow. Other topics' records then
+    /// arrive first, which shows whether effects wait for their causes.
+    #[doc(alias = "lag")]
+    pub fn delay_topic(&mut self, topic: &str, time: Duration) -> &mut Self {
+        let until = self.timestamp().after(time);
+        self.log.delayed_topics.insert(topic.to_owned(), until);
+        self
+    }
+
     /// With `true`, rejects all outputs as if their topic were missing, until called with `false`. An attempt that
     /// returns outputs meanwhile has failed.
     #[doc(alias = "reject_outputs")]

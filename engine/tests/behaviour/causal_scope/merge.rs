@@ -20,9 +20,16 @@ const ANSWERS: &str = "answers";
 /// A topic, a partition and an offset.
 type Id = (&'static str, i32, i64);
 
-fn scopes() -> [Causal; 3] {
+/// A reader's settings, and true if the senders write lineages.
+type Scope = (Causal, bool);
+
+fn scopes() -> [Scope; 3] {
     let all = Causal::default;
-    [all(), all().copartitioned(), all().follow_lineage()]
+    [
+        (all(), false),
+        (all().copartitioned(), false),
+        (all(), true),
+    ]
 }
 
 /// Each partition has a question every 10 ms, which causes the answer at the same offset.
@@ -66,7 +73,7 @@ impl Backlog {
         }
     }
 
-    fn record(self, id: Id) -> TestRecord {
+    fn record(self, id: Id, has_lineage: bool) -> TestRecord {
         let record = TestRecord::new(id.0, id.1)
             .key((id.2 % self.keys).to_string())
             .timestamp(self.timestamp(id));
@@ -74,6 +81,9 @@ impl Backlog {
             return record;
         };
         let stamp = encode_causes(&[(topic, partition as u32, offset)]);
+        if !has_lineage {
+            return record.header(HEADER, stamp);
+        }
         let channel = Channel::new(topic_id(topic), partition as u32).expect("a partition");
         let mut lineage = Lineage::default();
         lineage
@@ -87,8 +97,8 @@ impl Backlog {
             .header(HEADER, stamp)
     }
 
-    fn start(self, causal: Causal) -> Join {
-        let name = format!("{self:?} with {causal:?}");
+    fn start(self, (causal, has_lineages): Scope) -> Join {
+        let name = format!("{self:?} with {causal:?}, lineages: {has_lineages}");
         let (done, is_healed) = <(Arc<Mutex<Vec<Id>>>, Arc<AtomicBool>)>::default();
         let (log, healed) = (Arc::clone(&done), Arc::clone(&is_healed));
         let builder = base_builder()
@@ -112,7 +122,7 @@ impl Backlog {
         };
         let mut engine = engine(sequence(builder, sequencing));
         for id in self.ids() {
-            engine.feed_record(self.record(id));
+            engine.feed_record(self.record(id, has_lineages));
         }
         Join {
             backlog: self,
@@ -189,7 +199,7 @@ fn backlog_drains_in_order_with_any_clock_skew() {
 
 #[test]
 fn causes_in_other_partitions_keep_the_order() {
-    for causal in [Causal::default(), Causal::default().follow_lineage()] {
+    for causal in [(Causal::default(), false), (Causal::default(), true)] {
         for delay_millis in [-50_000, -15, 0, 5, 505] {
             for is_dialogue in [false, true] {
                 let backlog = Backlog {
@@ -251,7 +261,7 @@ fn stuck_hot_key_recovers() {
 /// The other member's answers may wait for these questions in turn.
 #[test]
 fn causes_at_another_member_block_only_their_effects() {
-    for causal in [Causal::default(), Causal::default().follow_lineage()] {
+    for causal in [(Causal::default(), false), (Causal::default(), true)] {
         let mut join = Backlog { shift: 1, ..PLAIN }.start(causal);
         join.engine.lose(QUESTIONS, 1).lose(ANSWERS, 1);
         let questions = Vec::from_iter((0..RECORDS).map(|offset| (QUESTIONS, 0, offset)));

@@ -160,11 +160,11 @@ impl Oracle {
         let reasons = [
             ("rider state", program.bug != Bug::None),
             (
-                "causal shard",
+                "`accept_lost_frontier`",
                 self.is_frontier_at_risk && !program.accepts_lost_frontier,
             ),
             (
-                "to be skipped",
+                "`skip_joined`",
                 !program.skips_joined && facts.records.keys().any(|it| is_behind_its_answer(it.1)),
             ),
             (

@@ -43,7 +43,6 @@ pub(super) struct Program {
 pub(super) enum Scope {
     Stamps,
     Copartitioned,
-    Lineages,
 }
 
 /// Where the rider state panics.
@@ -141,7 +140,7 @@ impl Program {
             None,
             Some(Scope::Stamps),
             Some(Scope::Copartitioned),
-            Some(Scope::Lineages),
+            Some(Scope::Stamps),
         ];
         match (rng.u8(..12), self.is_stage) {
             (0..=2, _) => self.toggle(QUESTIONS),
@@ -185,7 +184,6 @@ impl Program {
         let mut causal = match self.scope? {
             Scope::Stamps => Causal::default(),
             Scope::Copartitioned => Causal::default().copartitioned(),
-            Scope::Lineages => Causal::default().follow_lineage(),
         };
         if self.accepts_lost_frontier {
             causal = causal.accept_lost_frontier();

@@ -45,6 +45,7 @@ pub(super) fn deliver(world: &mut World, m: usize, p: usize) -> Check {
                 payload: Payload {
                     record: number,
                     headers: record.headers.clone(),
+                    past: None,
                 },
             });
         }

@@ -4,8 +4,8 @@ use keyway_core::{CommitReason, Mutant, PartitionSlot, Restored, mutated};
 use keyway_offsets::{HoleMap, Offset};
 use keyway_rider::{CommitMap, Offer};
 
-use super::Step;
 use super::actions::execute_actions;
+use super::{Step, key_histories};
 use crate::bits::BitSet;
 use crate::coverage::Event;
 use crate::invariants::{Check, join, memory};
@@ -133,6 +133,8 @@ fn restore(world: &mut World, m: usize, p: usize) {
         }),
     };
     let complete = committed.map(|committed| committed.complete.clone());
+    let complete = complete.unwrap_or_default();
+    key_histories::inherit(world, m, &complete);
     let now = world.now;
     let member = &mut world.members[m];
     let epoch = member.core.assigned(slot, &restored, None, None, now);
@@ -143,7 +145,7 @@ fn restore(world: &mut World, m: usize, p: usize) {
         map: map.unwrap_or_else(|| HoleMap::caught_up(start)),
         done: std::collections::BTreeSet::new(),
         rejected_at: std::collections::BTreeMap::new(),
-        complete: complete.unwrap_or_default(),
+        complete,
     });
     state.position = start.get();
     state.reported = start.get();

@@ -3,12 +3,16 @@
 use keyway_causal::{CausalClock, CausesView, Lineage, Position};
 
 use crate::coverage::Event;
+use crate::invariants::{Violation, stamp};
 use crate::record::{Headers, TrueCauses};
 use crate::world::World;
 
 /// Returns the headers and the true causes of a service's next record.
-pub(super) fn next_request(world: &mut World, producer: usize) -> (Headers, TrueCauses) {
-    // A batch of 100 has more ancestors than a lineage can name.
+pub(super) fn next_request(
+    world: &mut World,
+    producer: usize,
+) -> Result<(Headers, TrueCauses), Violation> {
+    // A batch of 100 has more ancestors than a lineage can name one by one.
     let count = world
         .rng
         .pick(&[0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 2, 2, 3, 100]);
@@ -56,14 +60,15 @@ pub(super) fn next_request(world: &mut World, producer: usize) -> (Headers, True
             .and_then(|it| it.encode(&clock.stamp()))
             .map(Into::into);
     }
+    stamp::check_lineage(world, &headers, &causes.ancestors)?;
     if kind == 0 {
         // It also predates lineages, and copies the headers of its input.
         world
             .coverage
             .hit_many(Event::LineageCopied, u64::from(copied.is_some()));
         headers.lineage = copied;
-    } else if headers.lineage.is_none() {
-        world.coverage.hit(Event::LineageOmitted);
+    } else if inputs.len() > 64 {
+        world.coverage.hit(Event::LineageFull);
     }
-    (headers, causes)
+    Ok((headers, causes))
 }

@@ -73,7 +73,7 @@ pub(super) fn produce(world: &mut World, producer: usize) -> Check {
     };
     let may_be_missing = world.rng.chance(world.scenario.rates.no_header);
     let (headers, causes) = if world.scenario.has_lineages && world.rng.chance(900) {
-        super::lineages::next_request(world, producer)
+        super::lineages::next_request(world, producer)?
     } else {
         let producer = &world.producers[producer];
         (

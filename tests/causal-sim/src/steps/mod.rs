@@ -6,6 +6,7 @@ pub(crate) mod commit;
 mod fetch;
 mod foreign;
 pub(crate) mod group;
+mod key_histories;
 mod lineages;
 pub(crate) mod log;
 pub(crate) mod outputs;

@@ -1,11 +1,10 @@
 //! The simulation steps for output records: each gets a causes header when it is sent, and is then appended and
 //! acknowledged.
 
-use keyway_causal::{Lineage, Position};
 use keyway_core::{Sending, TaskRef};
 
-use super::Step;
 use super::actions::execute_actions;
+use super::{Step, key_histories};
 use crate::coverage::Event;
 use crate::invariants::{Check, Violation, ensure, lost, stamp};
 use crate::member::{Output, SendResult};
@@ -54,18 +53,17 @@ pub(super) fn prepare(
     let mut headers = Headers::stamped(stamp.clone());
     // The other outputs stand for those of folds, which depend on all that the member has seen.
     if world.scenario.has_lineages && world.rng.chance(900) {
-        let record = &world.records[input.record];
-        let channel = world.broker.channels[record.chan].channel;
-        let position = Position::new(record.offset).expect("a valid log offset");
-        let mut lineage = Lineage::default();
-        if lineage
-            .add_input(channel, position, &Vec::from_iter(input.headers.iter()))
-            .is_ok()
-        {
-            headers.lineage = lineage.encode(&stamp).map(Into::into);
-            causes.ancestors = record.causes.ancestors.clone();
-            causes.ancestors.insert(input.record);
-        }
+        let lineage;
+        (lineage, causes.ancestors) = match &input.past {
+            Some(past) => (past.lineage.clone(), past.ancestors.clone()),
+            None => {
+                let mut ancestors = world.records[input.record].causes.ancestors.clone();
+                ancestors.insert(input.record);
+                (key_histories::lineage_of(world, input), ancestors)
+            }
+        };
+        headers.lineage = lineage.encode(&stamp).map(Into::into);
+        stamp::check_lineage(world, &headers, &causes.ancestors)?;
     }
     Ok(Some(Outgoing {
         to,

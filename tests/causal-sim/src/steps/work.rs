@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use keyway_core::{Task, TaskRef, TaskResult, Verdict, WorkerReport};
 
-use super::Step;
 use super::actions::execute_actions;
+use super::{Step, key_histories};
 use crate::broker::Entry;
 use crate::coverage::Event;
 use crate::invariants::{Check, order};
@@ -29,7 +29,7 @@ pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
 
 pub(super) fn start(world: &mut World, m: usize, r: usize) -> Check {
     let member = &mut world.members[m];
-    let Some(task) = member.runs[r].queue.pop_front() else {
+    let Some(mut task) = member.runs[r].queue.pop_front() else {
         return Ok(());
     };
     if !member.leases.holds(task.at.slot, task.at.epoch) {
@@ -39,6 +39,7 @@ pub(super) fn start(world: &mut World, m: usize, r: usize) -> Check {
     let (record, dispatched_at) = (task.payload.record, member.runs[r].dispatched_at);
     order::check_start(world, m, record, dispatched_at)?;
     count_overlaps(world, record);
+    key_histories::begin_call(world, m, &mut task.payload);
     let member = &mut world.members[m];
     member
         .dependencies
@@ -71,7 +72,7 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
         return Ok(());
     };
     let rates = world.scenario.rates;
-    let Task { at, payload } = task;
+    let Task { at, mut payload } = task;
     let verdict = if world.poison == Some(payload.record) {
         world.coverage.hit(Event::PoisonFailed);
         Verdict::failed(payload, None)
@@ -83,6 +84,7 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
     } else if world.rng.chance(rates.outputs) && world.records.len() < MAX_RECORDS {
         let (update, bytes) = (None, 1);
         world.members[m].has_outputs = true;
+        key_histories::return_outputs(world, m, &mut payload);
         // A lane waits for an output whose topic has not acknowledged one yet, or has just rejected one.
         let runs_ahead = world.scenario.runs_ahead && world.rng.chance(900);
         if world.scenario.core.commit.transactional || runs_ahead {

@@ -180,6 +180,7 @@ fn confirmed_offset_decrease_stops_member() {
         .foreign_committed(a0(), Some(at(4)), Reading::Again);
     bench.execute_actions();
     let decreased = CausalStop::CommittedWentDown {
+        topic: "a".to_owned(),
         channel: a0(),
         from: 9,
         to: 4,

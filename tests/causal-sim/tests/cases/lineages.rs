@@ -25,8 +25,7 @@ fn descendant(ancestors: &[(Channel, i64)], seen: &[(Channel, i64)]) -> Payload 
 }
 
 /// Returns a member that follows lineages and owns `slots`, in a group that has committed every partition.
-fn follower(mut setup: Setup, slots: &[u32]) -> (Bench, Committed) {
-    setup.config.scope.follows_lineage = true;
+fn follower(setup: Setup, slots: &[u32]) -> (Bench, Committed) {
     let mut committed = Committed::default();
     let mut first = Bench::with(setup.clone());
     for slot in 0..setup.topics.iter().map(|topic| topic.2).sum() {
@@ -71,6 +70,23 @@ fn ancestor_at_or_above_self_means_all_before() {
         bench.finish(A0, 0);
         assert!(bench.is_running(A0, 2));
     }
+}
+
+#[test]
+fn oldest_of_many_ancestors_is_awaited() {
+    case(&[Mutant::LineageTruncated], || {
+        let (mut bench, _) = follower(Setup::default(), &[A0, A1, B0]);
+        let ancestors = Vec::from_iter((0..100).map(|offset| (a0(), offset)));
+        bench.deliver_payloads(B0, vec![(0, descendant(&ancestors, &[]))]);
+        bench.deliver(A0, &[(0, &[])]);
+        for offset in 1..100 {
+            bench.deliver(A0, &[(offset, &[])]);
+            bench.finish(A0, offset);
+        }
+        assert!(!bench.is_running(B0, 0));
+        bench.finish(A0, 0);
+        assert!(bench.is_running(B0, 0));
+    });
 }
 
 #[test]
@@ -149,12 +165,7 @@ fn whole_stamp_applies_if_a_shard_could_overflow() {
             let record = descendant(&[], &Vec::from_iter(seen));
             bench.deliver_payloads(partitions, vec![(0, record)]);
             assert_eq!(bench.is_running(partitions, 0), fits);
-            let fallbacks = bench
-                .core
-                .gate()
-                .status()
-                .lineage_fallbacks
-                .expect("it follows");
+            let fallbacks = bench.core.gate().status().lineage_fallbacks;
             assert_eq!(fallbacks.shard_full, u64::from(!fits));
             if fits {
                 bench.commit(&mut committed);
@@ -165,7 +176,7 @@ fn whole_stamp_applies_if_a_shard_could_overflow() {
 }
 
 #[test]
-fn member_without_the_option_ignores_lineages() {
+fn whole_stamp_applies_before_the_first_commit() {
     let mut bench = Bench::owning_all();
     let mut clock = CausalClock::new().with_lineage();
     clock.record_sent(a0(), position(1));

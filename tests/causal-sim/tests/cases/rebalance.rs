@@ -144,7 +144,10 @@ fn missing_or_bad_rider_is_a_loss() {
             let result = bench.try_stamp();
             assert_eq!(
                 result,
-                Err(StampError::FrontierLost { channel: b0() }),
+                Err(StampError::FrontierLost {
+                    topic: "b".to_owned(),
+                    channel: b0()
+                }),
                 "{text:?}"
             );
             // Incoming records still wait for their causes, even though a rider was lost.

@@ -35,6 +35,7 @@ fn subscribing_after_effects_is_rejected() {
         "a shard also names causes that were only received"
     );
     let joined = CausalStop::ChannelJoined {
+        topic: "b".to_owned(),
         channel: b0(),
         position: position(4),
     };

@@ -54,6 +54,7 @@ impl Reported {
             Verdict::GiveUp { .. } => Reported::GivenUp,
             Verdict::DeadLetter { .. } => Reported::DeadLetter,
             Verdict::Stop { .. } => Reported::Stop,
+            Verdict::Hold { .. } => unreachable!("no simulated record lacks a stamp"),
         }
     }
 

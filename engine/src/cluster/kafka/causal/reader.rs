@@ -53,7 +53,8 @@ impl CausalReader {
                     channels,
                     reading,
                     stalled_for,
-                } => self.committed(&channels, reading, stalled_for),
+                    with_maps,
+                } => self.committed(&channels, reading, stalled_for, with_maps),
             };
             if !self.replies.send(response) {
                 break;
@@ -172,6 +173,7 @@ impl CausalReader {
         channels: &[(Channel, TopicPartition)],
         reading: Reading,
         stalled_for: Duration,
+        with_maps: bool,
     ) -> CausalResponse {
         let names: Vec<_> = channels.iter().map(|(_, name)| name.clone()).collect();
         let client = match reading {
@@ -194,9 +196,7 @@ impl CausalReader {
             if let (Some((channel, _)), Ok(committed)) = (channel, committed) {
                 let offset = committed.offset.and_then(Offset::new);
                 offsets.push((*channel, offset));
-                if let Some(offset) =
-                    offset.filter(|_| self.settings.causal.config.scope.follows_lineage)
-                {
+                if let Some(offset) = offset.filter(|_| with_maps) {
                     let commit = (offset, &committed.metadata[..]);
                     let map = foreign_map(*channel, &partition, commit, self.max_window);
                     maps.extend(map.map(|map| (*channel, map)));

@@ -231,6 +231,11 @@ const TROUBLES = {
     next: "Effects can start before their causes until all members are alike.",
     advice: "Finish the rollout, or roll it back.",
   }),
+  no_stamps: () => ({
+    title: "No record has a stamp",
+    next: "Effects can start before their causes until their senders stamp them.",
+    advice: "Set stamp_outputs (--stamp-outputs) in the services that write these topics.",
+  }),
   metadata_not_stored: () => ({
     title: "The broker does not store commit metadata",
     next: "After a restart or rebalance, all records above the committed offset run again.",
