@@ -158,7 +158,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     try_join_all((0..REQUESTS).map(|order| request(&producer, &topics, order))).await?;
 
     let view = Arc::new(View::default());
-    let engine = view.start(cluster.client(), &topics)?;
+    let mut member = cluster.client();
+    member.set("group.id", cluster.group());
+    let engine = view.start(member, &topics)?;
     until("the other requests are shown", || {
         view.finished_requests() == REQUESTS - 1
     })
