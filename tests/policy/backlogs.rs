@@ -4,9 +4,12 @@ use std::ops::Range;
 
 use keyway_tests::random::Random;
 
-use crate::draw::{COMMAND, backlog, bad_records, features, interruptions, one_in};
+use crate::draw::{COMMAND, backlog, bad_records, features, interruptions, one_in, one_outage};
 use crate::process::{run, seeds};
-use crate::scenario::{Breaker, Delay, Error, Member, Pattern, Results, Scenario};
+use crate::scenario::{
+    Breaker, Delay, Error, Interruption, Interruptions, Member, Pattern, Response, Results,
+    Scenario,
+};
 
 /// The share of the backlogs that may be [slow](is_slow).
 const SLOW_SHARE: f64 = 0.02;
@@ -115,4 +118,41 @@ fn backlogs_end_across_restarts_and_rebalances() {
         scenario
     };
     assert_all_end(&Vec::from_iter(seeds(0..200).map(draw)));
+}
+
+/// Nothing tells these from an outage, so only overdue probes end them.
+#[test]
+#[ignore = "policy"]
+fn backlogs_with_many_bad_records_end() {
+    let draw = |seed| {
+        let (mut scenario, mut random) = draw(seed);
+        scenario.traffic.records = (scenario.traffic.keys * 30).min(1_500);
+        scenario.service.bad_records = bad_records(
+            Pattern::Share(random.pick(&[0.03, 0.1, 0.2, 0.2])),
+            random.pick(&[Error::Plain, Error::Plain, Error::BadGateway]),
+            random.pick(&[Delay::None, Delay::Usual, Delay::Timeout]),
+        );
+        scenario.interruptions = Some(interruptions(&mut random));
+        scenario.seconds = 7.0 * 24.0 * 3_600.0;
+        scenario
+    };
+    assert_all_end(&Vec::from_iter(seeds(0..500).map(draw)));
+}
+
+/// Every member gets its partitions anew, and keeps what it knows of the outage.
+#[test]
+fn join_in_an_outage_gives_up_nothing() {
+    let scenario = |seed| {
+        let mut scenario = backlog(seed, 1_200, 60);
+        let (error, delay) = (Error::Plain, Delay::Usual);
+        scenario.traffic.partitions = 3;
+        scenario.service.outages = Some(one_outage(0.2, 115.0, Response { error, delay }));
+        scenario.interruptions = Some(Interruptions {
+            kind: Interruption::EagerRebalance,
+            every: 10.0,
+            count: 1,
+        });
+        scenario
+    };
+    assert_all_end(&[1, 2].map(scenario));
 }

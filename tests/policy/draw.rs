@@ -91,7 +91,11 @@ pub(crate) fn features(random: &mut Random, member: Member) -> Member {
 
 pub(crate) fn interruptions(random: &mut Random) -> Interruptions {
     Interruptions {
-        kind: random.pick(&[Interruption::Restart, Interruption::Rebalance]),
+        kind: random.pick(&[
+            Interruption::Restart,
+            Interruption::Rebalance,
+            Interruption::EagerRebalance,
+        ]),
         every: random.pick(&[3.0, 7.0, 40.0]),
         count: random.pick(&[1, 2, 4]),
     }
@@ -156,12 +160,14 @@ pub(crate) enum Trouble {
     GradualOutage,
     OutageAfterBriefOnes,
     OutageAtStart,
+    OutageAtStartWithLongBackoffs,
     OutageOfTenant,
     BriefOutages,
+    JoinInOutage,
 }
 
 impl Trouble {
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::RandomFailures,
         Self::BadRecords(Error::Plain),
         Self::BadRecords(Error::BadGateway),
@@ -179,6 +185,8 @@ impl Trouble {
         Self::OutageAtStart,
         Self::OutageOfTenant,
         Self::BriefOutages,
+        Self::OutageAtStartWithLongBackoffs,
+        Self::JoinInOutage,
     ];
 
     pub(crate) fn draw(self, seed: u64) -> Scenario {
@@ -226,6 +234,18 @@ impl Trouble {
             Self::OutageBesideBadRecords => {
                 service.bad_records = bad_records(Pattern::Share(0.01), Error::Plain, delay);
             }
+            Self::OutageAtStartWithLongBackoffs => {
+                scenario.traffic.keys = random.pick(&[5, 8, 12]);
+                scenario.member.backoff = random.pick(&[2.0, 8.0]);
+                scenario.member.attempts = Some(random.pick(&[6, 10]));
+            }
+            Self::JoinInOutage => {
+                scenario.interruptions = Some(Interruptions {
+                    kind: Interruption::EagerRebalance,
+                    every: 20.0,
+                    count: 1,
+                });
+            }
             _ => {}
         }
         let last_outage = service.outages.map_or(0.0, |it| it.length_of_last);
@@ -254,7 +274,8 @@ impl Trouble {
             Self::CleanOutage
             | Self::OutageBesideFailures
             | Self::OutageBesideQuickFailures
-            | Self::OutageBesideBadRecords => one,
+            | Self::OutageBesideBadRecords
+            | Self::JoinInOutage => one,
             Self::GradualOutage => Outages {
                 first_at: 20.0,
                 ramp: random.pick(&[2.0, 10.0, 18.0]),
@@ -267,7 +288,7 @@ impl Trouble {
                 count: 4,
                 ..one
             },
-            Self::OutageAtStart => Outages {
+            Self::OutageAtStart | Self::OutageAtStartWithLongBackoffs => Outages {
                 first_at: 0.0,
                 ..one
             },

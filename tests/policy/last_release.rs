@@ -63,14 +63,22 @@ impl Measure {
     /// Returns by how much the new build is worse.
     fn excess(self, pair: &Pair) -> f64 {
         let difference = self.of(&pair.new) - self.of(&pair.old);
+        let accepted = difference.clamp(0.0, accepted_dead_letters(&pair.scenario));
         match self {
             // Giving up healthy records is no way to be fast.
             Self::Delay if pair.new.healthy_dead_letters < pair.old.healthy_dead_letters => 0.0,
             Self::Delay if difference.abs() < DELAY_CHANGE.start => 0.0,
             Self::Delay => difference.clamp(-DELAY_CHANGE.end, DELAY_CHANGE.end),
-            Self::HealthyDeadLetters | Self::Stalls => difference,
+            Self::HealthyDeadLetters => difference - accepted,
+            Self::Stalls => difference,
         }
     }
+}
+
+/// Returns the healthy records that a long outage may cost beyond the last release's: one after 10, 30 and 70 minutes.
+fn accepted_dead_letters(scenario: &Scenario) -> f64 {
+    let seconds = scenario.service.outages.map_or(0.0, |it| it.length_of_last);
+    (seconds / 600.0 + 1.0).log2().floor()
 }
 
 /// Returns the sum of the differences in standard deviations, if each were as likely to be negative as positive.

@@ -13,6 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::Call;
+use super::overdue::Deadline;
 use super::ration::Ration;
 use crate::base::{Streak, Timestamp};
 
@@ -43,6 +44,8 @@ pub(super) struct Outage {
     longest_gap: Range<Timestamp>,
     /// Set once a record has been given up.
     pub(super) ration: Option<Box<Ration>>,
+    /// Set once a probe has failed again.
+    pub(super) deadline: Option<Deadline>,
 }
 
 impl Outage {
@@ -61,6 +64,7 @@ impl Outage {
                 start..end
             },
             ration: None,
+            deadline: None,
         };
     }
 

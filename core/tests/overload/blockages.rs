@@ -102,6 +102,76 @@ fn new_owner_frees_blocked_keys() {
     }
 }
 
+/// The successes in front make the bad records look like an outage.
+#[test]
+fn overdue_probe_frees_blocked_keys() {
+    for (keys, in_front, has_tenants) in [
+        (30, 3, false),
+        (200, 1, false),
+        (30, 3, true),
+        (100, 0, true),
+    ] {
+        let settings = Settings {
+            has_tenants,
+            ..command()
+        };
+        let front = (0..in_front).map(|n| (keys + n, false));
+        let records = front.chain((0..11 * keys).map(|n| (n % keys, n < keys)));
+        let mut model = stored(settings, records, 1);
+        assert!(ends(model.join(16, Off)), "{keys} keys, {settings:?}");
+        assert_eq!(healthy_given_up(&model), 0);
+    }
+}
+
+/// Each key's next record is behind the one that fails.
+#[test]
+fn long_outage_costs_one_record_for_each_doubling() {
+    for (exhausted, proxy, minutes) in [
+        (
+            Exhausted::DeadLetter,
+            Proxy::RespondsWith500,
+            &[10, 30, 70][..],
+        ),
+        (Exhausted::DeadLetter, Proxy::None, &[]),
+        (Exhausted::Skip, Proxy::RespondsWith500, &[]),
+    ] {
+        for has_tenants in [false, true] {
+            let mut settings = Settings {
+                has_tenants,
+                ..command()
+            };
+            settings.retry.exhausted = exhausted;
+            let mut model = live(settings, (20.0, 100, 120), 100, 1);
+            model.faults.downtimes = downtimes((10.0, 0.0, 1), 7_200.0, 1.0);
+            model.faults.proxy = proxy;
+            let given_up = model.join(16, Off).run_until(7_400).given_up.iter();
+            let times = given_up.map(|(_, at)| at.since(at_second(10)).as_secs() / 60);
+            assert_eq!(Vec::from_iter(times), minutes, "{proxy:?}, {settings:?}");
+        }
+    }
+}
+
+/// Its records use their attempts, so their backoffs grow to minutes.
+#[test]
+fn new_owner_notices_the_end_of_an_outage() {
+    for (keys, seed) in [(8, 1), (8, 2), (12, 3)] {
+        let mut model = stored(command(), (0..10 * keys).map(|n| (n % keys, false)), seed);
+        model.settings.retry = RetryPolicy {
+            factor: 5.0,
+            max: 600 * SECOND,
+            exhausted: Exhausted::DeadLetter,
+            ..with_attempts(6)
+        };
+        model.faults.downtimes = downtimes((0.0, 0.0, 1), 100.0, 1.0);
+        model.faults.proxy = Proxy::RespondsWith500;
+        let mut calls = model.join(16, Off).run_until(110).calls(100..110);
+        assert!(
+            calls.any(|call| call.record.response == Response::Done),
+            "{keys} keys"
+        );
+    }
+}
+
 #[test]
 fn outage_at_start_gives_up_three() {
     for keys in [30, UNIQUE] {
@@ -111,9 +181,9 @@ fn outage_at_start_gives_up_three() {
             (Proxy::None, 0),
         ] {
             let mut model = stored(command(), (0..1_000).map(|n| (n % keys, false)), 1);
-            model.faults.downtimes = downtimes((0.0, 0.0, 1), 3_600.0, 1.0);
+            model.faults.downtimes = downtimes((0.0, 0.0, 1), 590.0, 1.0);
             model.faults.proxy = proxy;
-            let given_up = &model.join(16, Off).run_until(3_700).given_up;
+            let given_up = &model.join(16, Off).run_until(700).given_up;
             let times = Vec::from_iter(given_up.iter().map(|(_, at)| *at));
             assert_eq!(times.len(), expected, "{keys} keys, {proxy:?}");
             for (pair, minutes) in times.windows(2).zip([1, 2]) {
@@ -124,7 +194,7 @@ fn outage_at_start_gives_up_three() {
 }
 
 #[test]
-fn clean_outage_of_an_hour_gives_up_nothing() {
+fn clean_outage_of_an_hour_gives_up_two() {
     for keys in [10, 30, 200, UNIQUE] {
         for proxy in [
             Proxy::RespondsWith500,
@@ -142,8 +212,12 @@ fn clean_outage_of_an_hour_gives_up_nothing() {
                 let mut model = live(settings, (20.0, keys, 120), 100, 1);
                 model.faults.downtimes = downtimes((10.0, 0.0, 1), 3_600.0, 1.0);
                 model.faults.proxy = proxy;
-                let given_up = model.join(16, Off).run_until(3_800).given_up.len();
-                assert_eq!(given_up, 0, "{keys} keys, {proxy:?}, {settings:?}");
+                let given_up = &model.join(16, Off).run_until(3_800).given_up;
+                let is_early = given_up.iter().any(|(_, at)| *at < at_second(610));
+                assert!(
+                    given_up.len() <= 2 && !is_early,
+                    "{keys} keys, {proxy:?}, {settings:?}"
+                );
             }
         }
     }

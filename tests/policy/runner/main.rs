@@ -8,6 +8,7 @@ mod scenario;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,13 +124,20 @@ impl Run {
                 assignments.iter_mut().for_each(|count| *count += 1);
                 self.engine.restart();
             }
-            Interruption::Rebalance => {
-                self.engine.revoke(TOPIC, partition as i32);
-                self.client.service().assignments[partition] += 1;
-                self.engine.assign(TOPIC, partition as i32);
-            }
+            Interruption::Rebalance => self.reassign(partition..partition + 1),
+            Interruption::EagerRebalance => self.reassign(0..self.scenario.traffic.partitions),
         }
         self.client.service().is_interrupted = false;
+    }
+
+    fn reassign(&mut self, partitions: Range<usize>) {
+        for partition in partitions.clone() {
+            self.engine.revoke(TOPIC, partition as i32);
+            self.client.service().assignments[partition] += 1;
+        }
+        for partition in partitions {
+            self.engine.assign(TOPIC, partition as i32);
+        }
     }
 
     fn collect_dead_letters(&mut self) {

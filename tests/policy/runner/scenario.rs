@@ -150,6 +150,8 @@ pub(crate) enum Interruption {
     Restart,
     /// One partition is revoked, and assigned again.
     Rebalance,
+    /// All partitions are revoked, and assigned again.
+    EagerRebalance,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]

@@ -28,7 +28,8 @@ const ENDLESS_CHAIN: &str = "The causes form a chain: they flow back to their ow
                              depends only on its input, or `per_key` (--per-key) if they keep state for each key.";
 
 const MANY_BAD_RECORDS: &str = "If there are many, return `give_up` for them (--reject-status) or set `Retry::strict` \
-                                (--retry-strict), with limits on dead letters that allow them all.";
+                                (--retry-strict), with limits on dead letters that allow them all. With `Exhausted::Skip`, nothing \
+                                else ends this wait.";
 
 /// Returns what an operator can do about records that wait for this reason.
 pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
