@@ -26,6 +26,7 @@ mod reruns;
 mod scheduling;
 mod shedding;
 mod status;
+mod stream;
 mod transactions;
 mod writes;
 

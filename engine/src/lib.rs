@@ -24,7 +24,7 @@
 //! | write a handler | [`Builder::async_handler`], [`Builder::handler`], [`Record`], [`Outcome`], [`Failure`] |
 //! | deserialize keys and values | [`decode`] |
 //! | handle records in batches | [`Builder::async_batch_handler`], [`BatchOutcome`] |
-//! | pull records from a stream | [`RecordStream`], [`Ack`] |
+//! | pull records from a stream | [`RecordStream`], [`Ack`], [`Flush`] |
 //! | choose what stays in order | [`Ordering`], [`Builder::order_by`] |
 //! | give a topic its own handler and settings | [`Route`] |
 //! | retry with backoff, then write to a dead-letter topic | [`Retry`], [`DeadLetters`] |
@@ -116,7 +116,7 @@ pub use api::output::NotJson;
 pub use api::output::Output;
 pub use api::record::{Header, Record, UnreadableHeaders};
 pub use api::rider::{Assigned, RiderContext, RiderReason};
-pub use api::stream::{Ack, RecordStream};
+pub use api::stream::{Ack, Flush, RecordStream};
 pub use api::trace::Tracing;
 pub use cluster::start_error::StartError;
 pub use config::causal::Causal;

@@ -33,6 +33,9 @@ pub enum Action<P> {
     KeepAlive(KeepAlive),
     /// Produce the record's outputs. Respond with `outputs_written`, `outputs_failed` or `outputs_not_sent`.
     Send(Sending<P>),
+    /// Pass the record to the application's ordered stream. Respond as to `Send`. Only with
+    /// [`Pipelining::is_streamed`](crate::Pipelining::is_streamed).
+    Stream(Sending<P>),
     /// Write the record to its route's dead-letter topic. Respond with `dead_letter_written` or `dead_letter_failed`.
     WriteDeadLetter(DeadLetter<P>),
     /// Stop fetching a partition.

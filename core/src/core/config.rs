@@ -93,6 +93,8 @@ pub struct Pipelining<P> {
     pub take_skipped: fn(&P) -> bool,
     /// True to get [`Action::Completed`](crate::Action::Completed).
     pub reports_completions: bool,
+    /// True to get [`Action::Stream`](crate::Action::Stream) in place of each [`Action::Send`](crate::Action::Send).
+    pub is_streamed: bool,
 }
 
 impl<P> Default for Pipelining<P> {
@@ -101,6 +103,7 @@ impl<P> Default for Pipelining<P> {
             is_skipped: |_| false,
             take_skipped: |_| false,
             reports_completions: false,
+            is_streamed: false,
         }
     }
 }

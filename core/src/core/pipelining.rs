@@ -24,7 +24,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.lanes.get(at.lane).pipeline.has_sends() && !mutated(Mutant::FollowsForgotten);
         self.write_handler()
             .begin_pipelined_send(&at, sending.bytes);
-        self.actions.push_back(Action::Send(sending));
+        self.emit_send(sending);
         let partition = &mut self.partitions[at.slot.index()];
         self.routes[partition.route.index()].has_pipelines = true;
         if mutated(Mutant::PipelinedCompletesEarly) {

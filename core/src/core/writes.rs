@@ -40,7 +40,16 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Passes outputs that are not to be written to the engine, and blocks the record's lane until the response.
     pub(super) fn await_outputs(&mut self, sending: Sending<P>) {
         self.write_handler().begin_send(&sending.at, sending.bytes);
-        self.actions.push_back(Action::Send(sending));
+        self.emit_send(sending);
+    }
+
+    #[inline]
+    pub(super) fn emit_send(&mut self, sending: Sending<P>) {
+        self.actions.push_back(if self.pipelining.is_streamed {
+            Action::Stream(sending)
+        } else {
+            Action::Send(sending)
+        });
     }
 
     /// Returns false for a send of [`Self::await_outputs`].

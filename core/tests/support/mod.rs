@@ -309,6 +309,7 @@ impl<G: Gate<u64>> Fixture<G> {
                         "record (slot, offset) = {record_id:?} has two dead letters in flight"
                     );
                 }
+                Action::Stream(_) => unreachable!("no route is a stream"),
                 Action::Send(sending) => {
                     assert_eq!(sending.payload, sending.at.offset.get() as u64);
                     let record_id = (sending.at.slot.0, sending.at.offset.get());

@@ -8,6 +8,8 @@
 //!
 //! An ordered stream has the same queue, which the member fills itself.
 
+mod flush;
+mod limit;
 mod ticket;
 
 use std::collections::VecDeque;
@@ -15,13 +17,19 @@ use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
 use futures_core::Stream;
+use keyway_core::Timestamp;
 use tokio::sync::{Notify, oneshot};
 
-pub(crate) use self::ticket::{AbandonedLane, LaneChannel, StreamAck, Ticket, TicketId};
+pub use self::flush::Flush;
+pub(crate) use self::flush::{FailedFlush, UnseenFlush};
+use self::limit::{Counted, FlushLimit};
+pub(crate) use self::ticket::{
+    AbandonedLane, LaneChannel, StreamAck, StreamEvent, Ticket, TicketId,
+};
 use crate::api::bounds::HandlerResult;
 use crate::api::failure::Failure;
 use crate::api::outcome::Outcome;
@@ -71,17 +79,19 @@ impl RecordStream {
     /// the engine drains, or an ordered stream has records that wait for them. If you gather records, flush them then. Otherwise the rebalance waits for
     /// [`revoke_wait`](crate::Builder::revoke_wait).
     ///
-    /// After it has completed, it does so again only once further records were yielded. The future is cancel safe, and does not
-    /// borrow the stream.
+    /// After it has completed, it does so again only once a record was yielded or a [`Flush`] has begun. The future is cancel
+    /// safe, and does not borrow the stream.
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # use keyway::{Ack, Record};
-    /// # async fn write_and_ack(_: Vec<(Record, Ack)>) {}
+    /// # use keyway::{Ack, Flush, Record};
+    /// # async fn write(_: &[Record]) {}
     /// async fn flush(pending: &mut Vec<(Record, Ack)>) {
     ///     // Another member may own these by now, and have written newer ones. They are read again.
     ///     pending.retain(|(record, _)| !record.cancelled());
-    ///     write_and_ack(std::mem::take(pending)).await;
+    ///     let (records, acks): (Vec<_>, Vec<_>) = pending.drain(..).unzip();
+    ///     let flush = Flush::new(acks);
+    ///     flush.finish(write(&records).await);
     /// }
     ///
     /// # async fn run(mut records: keyway::RecordStream) {
@@ -117,16 +127,7 @@ impl Stream for RecordStream {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut state = self.queue.lock();
-        let next = std::iter::from_fn(|| state.queued.pop_front()).find_map(|(record, mut ack)| {
-            let is_behind_nack =
-                matches!(&ack.reply, Some(Reply::Member(ticket)) if ticket.is_behind_nack());
-            ack.is_yielded = record.may_start() && !is_behind_nack;
-            ack.is_yielded.then_some((record, ack))
-        });
-        state.has_unflushed |= next.is_some();
-        if let Some(Reply::Member(ticket)) = next.as_ref().and_then(|(_, ack)| ack.reply.as_ref()) {
-            state.last_yielded = ticket.id.sequence;
-        }
+        let next = state.pop();
         let is_ready = next.is_some() || state.has_ended;
         if !is_ready {
             state.reader = Some(context.waker().clone());
@@ -159,12 +160,21 @@ impl fmt::Debug for RecordStream {
 pub struct Ack {
     reply: Option<Reply>,
     is_yielded: bool,
+    counted: Option<Counted>,
 }
 
 enum Reply {
-    Handler(oneshot::Sender<Outcome>),
+    Handler(oneshot::Sender<Response>, Weak<Queue>),
     /// For an ordered stream.
     Member(Ticket),
+}
+
+/// What the application says of a record.
+#[derive(Debug)]
+pub(crate) struct Response {
+    pub(crate) outcome: Outcome,
+    /// Set if its flush has failed as a whole: the max rows of its next one.
+    pub(crate) max_flush_rows: Option<u32>,
 }
 
 impl Ack {
@@ -172,6 +182,29 @@ impl Ack {
         Self {
             reply: Some(reply),
             is_yielded: false,
+            counted: None,
+        }
+    }
+
+    fn ticket(&self) -> Option<&Ticket> {
+        match &self.reply {
+            Some(Reply::Member(ticket)) => Some(ticket),
+            _ => None,
+        }
+    }
+
+    fn queue(&self) -> Option<Arc<Queue>> {
+        match self.reply.as_ref()? {
+            Reply::Handler(_, queue) => queue.upgrade(),
+            Reply::Member(ticket) => ticket.queue(),
+        }
+    }
+
+    fn leave_gathered_rows(&mut self) {
+        if let Some(row) = self.counted.take()
+            && let Some(queue) = self.queue()
+        {
+            queue.update_and_wake(|state| state.limit.uncount(row));
         }
     }
 
@@ -186,10 +219,15 @@ impl Ack {
     }
 
     fn send(&mut self, outcome: Outcome) {
+        self.leave_gathered_rows();
+        let response = Response {
+            outcome,
+            max_flush_rows: None,
+        };
         // After the engine has stopped the receiver is gone, and the record runs again.
         match self.reply.take() {
-            Some(Reply::Handler(sender)) => drop(sender.send(outcome)),
-            Some(Reply::Member(ticket)) => ticket.send(outcome),
+            Some(Reply::Handler(sender, _)) => drop(sender.send(response)),
+            Some(Reply::Member(ticket)) => ticket.send(response),
             None => {}
         }
     }
@@ -206,7 +244,8 @@ impl Drop for Ack {
                 self.send(Outcome::Failed(Failure::unavailable(ACK_INTERRUPTED)));
             }
             Some(Reply::Member(_)) => self.send(Outcome::Failed(ACK_DROPPED.into())),
-            Some(Reply::Handler(_)) | None => {}
+            Some(Reply::Handler(..)) => self.leave_gathered_rows(),
+            None => {}
         }
     }
 }
@@ -256,18 +295,54 @@ struct State {
     flush_requests: usize,
     /// The sequence number of an ordered stream's last record that was yielded.
     last_yielded: u64,
-    /// True if a record was yielded since the last signal to flush.
-    has_unflushed: bool,
+    /// True if a record was yielded, or a flush has begun, since the last signal to flush.
+    has_news: bool,
+    unseen_flushes: usize,
+    limit: FlushLimit,
+    /// The failed flushes that no member has taken yet, and the number of all whose pauses have not ended.
+    failed: Vec<FailedFlush>,
+    pauses: usize,
 }
 
 impl State {
-    /// The signal follows the queued records, so that one flush covers them too.
+    /// Takes the next record for the application, if it may have one.
+    fn pop(&mut self) -> Option<(Record, Ack)> {
+        let is_withdrawn = |(record, ack): &mut (Record, Ack)| {
+            !record.may_start() || ack.ticket().is_some_and(Ticket::is_behind_nack)
+        };
+        while self.queued.pop_front_if(is_withdrawn).is_some() {}
+        // The application has had its signal, and flushes none of these rows.
+        if !self.has_news && self.is_at_limit() {
+            self.limit.write_off();
+        }
+        if self.pauses > 0 || self.is_at_limit() {
+            return None;
+        }
+        let (record, mut ack) = self.queued.pop_front()?;
+        (ack.is_yielded, ack.counted) = (true, self.limit.count(&record));
+        self.has_news = true;
+        if let Some(ticket) = ack.ticket() {
+            self.last_yielded = ticket.id.sequence;
+        }
+        Some((record, ack))
+    }
+
+    fn is_at_limit(&self) -> bool {
+        let next = self.queued.front().map(|(record, _)| record);
+        self.limit.is_reached(next)
+    }
+
+    /// A member's request follows the queued records, so that one flush covers them too.
     fn is_flush_due(&self) -> bool {
-        self.flush_requests > 0 && self.has_unflushed && self.queued.is_empty()
+        let is_paused = self.pauses > 0;
+        let is_requested = self.flush_requests > 0 && (self.queued.is_empty() || is_paused);
+        self.has_news
+            && self.unseen_flushes == 0
+            && (is_requested || (!is_paused && self.is_at_limit()))
     }
 
     fn take_flush(&mut self) -> bool {
-        self.is_flush_due() && std::mem::take(&mut self.has_unflushed)
+        self.is_flush_due() && std::mem::take(&mut self.has_news)
     }
 }
 
@@ -315,13 +390,16 @@ impl StreamSender {
         let queue = Arc::clone(&self.0);
         queue.update_and_wake(|state| {
             if !state.has_ended {
-                state
-                    .queued
-                    .push_back((record.clone(), Ack::new(Reply::Handler(ack))));
+                let reply = Reply::Handler(ack, Arc::downgrade(&queue));
+                state.queued.push_back((record.clone(), Ack::new(reply)));
             }
         });
         async move {
-            outcome.await.unwrap_or_else(|_| {
+            let outcome = outcome.await.map(|response| {
+                record.message.limit_flush_rows(response.max_flush_rows);
+                response.outcome
+            });
+            outcome.unwrap_or_else(|_| {
                 let state = queue.lock();
                 // Report `NotTaken` where the application is not to blame: a failure could use up the last attempt, and
                 // skip a record that it never saw.
@@ -366,6 +444,8 @@ impl StreamSender {
         OpenStream {
             sender: Arc::clone(self),
             requests_flush: false,
+            pauses: 0,
+            paused_until: Timestamp::ZERO,
         }
     }
 }
@@ -382,6 +462,9 @@ impl Drop for StreamSender {
 pub(crate) struct OpenStream {
     sender: Arc<StreamSender>,
     requests_flush: bool,
+    /// The pauses that this member has to end, and when.
+    pauses: usize,
+    paused_until: Timestamp,
 }
 
 impl OpenStream {
@@ -395,6 +478,30 @@ impl OpenStream {
         let mut state = self.sender.0.lock();
         state.queued.retain(|(record, _)| !record.is_cancelled());
         self.sender.0.unlock_and_signal(state);
+    }
+
+    /// Returns the flushes that have failed since the last call, and ends their pause once it is over.
+    pub(crate) fn poll_pause(&mut self, now: Timestamp) -> Vec<FailedFlush> {
+        let failed = std::mem::take(&mut self.sender.0.lock().failed);
+        for flush in &failed {
+            self.pauses += 1;
+            self.paused_until = self.paused_until.max(now.after(flush.pause));
+        }
+        if self.paused_until().is_some_and(|until| until <= now) {
+            self.end_pause();
+        }
+        failed
+    }
+
+    pub(crate) fn paused_until(&self) -> Option<Timestamp> {
+        (self.pauses > 0).then_some(self.paused_until)
+    }
+
+    fn end_pause(&mut self) {
+        let pauses = std::mem::take(&mut self.pauses);
+        self.sender
+            .0
+            .update_and_wake(|state| state.pauses -= pauses);
     }
 
     /// Sets whether this member waits for the acknowledgements of the yielded records.
@@ -412,6 +519,7 @@ impl Drop for OpenStream {
     fn drop(&mut self) {
         self.withdraw_cancelled();
         self.request_flush(false);
+        self.end_pause();
         self.sender.0.update_and_wake(|state| {
             state.members -= 1;
             if state.members == 0 {

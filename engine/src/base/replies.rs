@@ -16,6 +16,11 @@ impl<T> Replies<T> {
     pub(crate) fn send(&self, response: T) -> bool {
         (self.0)(response)
     }
+
+    /// Returns true for clones of one sender.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
 }
 
 impl<T: 'static> Replies<T> {

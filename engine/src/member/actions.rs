@@ -111,6 +111,10 @@ impl<C: Cluster> Member<C> {
                     );
                 }
                 Action::Send(sending) => self.send_outputs(sending, now),
+                Action::Stream(sending) => {
+                    self.writes
+                        .stream_record(&mut self.core, &self.cx, sending, now);
+                }
                 Action::WriteDeadLetter(letter) => self.write_dead_letter(letter, now),
                 Action::StateLost(slot, offset, fault) => {
                     if let Some(reason) =

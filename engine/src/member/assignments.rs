@@ -9,6 +9,7 @@
 //! | what its commits say of its fold | `stages/` |
 //! | whether its commits list the group's topics | `causal/` |
 //! | the pruned ranges of receipts in its commit | `Shared`, until the slot's next assignment |
+//! | the unacknowledged rows of an ordered stream | `writes/` |
 //! | the topic id | `topics/`, and `Shared` for its records |
 //!
 //! Only `begin_assignment` and `end_assignments` create and remove this state. The exception is the partition's lease: a
@@ -230,6 +231,8 @@ impl<C: Cluster> Member<C> {
             self.partitions.end_assignment(core, cx, slot);
         }
         cx.shared.notify_cancelled();
+        let slots = partitions.iter().map(|(slot, _)| *slot);
+        self.writes.end_stream_rows(core, cx, slots, cx.now());
         if let Some(causal) = &mut self.causal {
             causal.end_assignments(core, cx, partitions);
         }

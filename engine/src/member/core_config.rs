@@ -32,6 +32,7 @@ pub(super) fn core_config<C: Cluster>(
     seed: u64,
 ) -> Config<Message> {
     let times = LeaseTimes::of::<C>(settings);
+    let is_streamed = settings.routes.iter().any(|it| it.needs.is_ordered_stream);
     Config {
         routes: routes(settings, pools),
         buffers: settings.buffers,
@@ -50,11 +51,8 @@ pub(super) fn core_config<C: Cluster>(
             is_skipped: Message::is_skipped,
             take_skipped: Message::take_skipped,
             // An ordered stream notifies the observer of each `Ack`.
-            reports_completions: cx.observer().is_some()
-                && !settings
-                    .routes
-                    .iter()
-                    .any(|route| route.needs.is_ordered_stream),
+            reports_completions: cx.observer().is_some() && !is_streamed,
+            is_streamed,
         },
         ledger: settings.remembers_failures.then(|| LedgerSetup {
             // Not the lanes' seed, which the test kit's members share.

@@ -9,7 +9,7 @@ use keyway_core::Timestamp;
 use super::PauseTarget;
 use crate::api::errors::stop::CommitError;
 use crate::api::hooks::{self, Prepared, SendRequest};
-use crate::api::stream::StreamAck;
+use crate::api::stream::StreamEvent;
 use crate::base::replies::Replies;
 use crate::cluster::Response;
 use crate::config::limits::Change;
@@ -35,8 +35,8 @@ pub(crate) enum Inbound {
     Prepared(Prepared),
     /// The application sends outputs without an input record.
     Send(SendRequest),
-    /// The application acknowledges a record of an ordered stream.
-    Ack(StreamAck),
+    /// The application flushes or acknowledges records of an ordered stream.
+    Stream(StreamEvent),
     /// A pruner of receipts has a newer range for these partitions' commits.
     RewriteRiders(Vec<TopicPartition>),
     /// The user pauses partitions.

@@ -64,7 +64,7 @@ use self::stages::Stages;
 pub(crate) use self::start::MemberParts;
 pub(crate) use self::topics::RefreshSchedule;
 use self::topics::Topics;
-use self::writes::Writes;
+use self::writes::{Handover, Writes};
 use crate::api::errors::stop::{CommitError, Report, StopReason};
 use crate::api::stream::DroppedBy;
 use crate::base::runbook;
@@ -164,9 +164,9 @@ impl<C: Cluster> Member<C> {
                     self.stop_on_error(result, now);
                 }
                 Inbound::Send(request) => self.writes.queue_standalone(&self.cx, request),
-                Inbound::Ack(ack) => {
+                Inbound::Stream(event) => {
                     self.writes
-                        .on_stream_ack(&mut self.core, &self.cx, ack, now);
+                        .on_stream_event(&mut self.core, &self.cx, event, now);
                 }
                 Inbound::RewriteRiders(partitions) => self.rewrite_riders(&partitions),
                 Inbound::Pause(target) => self.set_paused(&target, true, now),
@@ -266,9 +266,13 @@ impl<C: Cluster> Member<C> {
         } else if self.is_rebalancing() {
             self.handlers.withdraw_cancelled_from_streams();
         }
-        let is_leaving = self.membership.is_revoking() || self.shutdown.is_in_progress();
-        let needs_acks = is_leaving || self.writes.needs_stream_acks(&self.core, &self.cx);
-        self.handlers.request_flush_of_streams(needs_acks);
+        self.handlers
+            .poll_failed_flushes(&mut self.core, &self.cx, now);
+        let shutdown = self.shutdown.is_in_progress().then_some(Handover::Shutdown);
+        let handover = shutdown.or(self.membership.is_revoking().then_some(Handover::Revoke));
+        let request = |is_needed| self.handlers.request_flush_of_streams(is_needed);
+        self.writes
+            .request_flush(&self.core, &self.cx, handover, request);
     }
 
     /// A member that is shutting down leaves unread records to the partition's next owner.

@@ -115,6 +115,10 @@ impl<C: Cluster> Member<C> {
 
     /// Finishes the revoke in progress once it has nothing more to wait for, and rejoins the group when that is due.
     pub(super) fn poll_rebalance(&mut self, now: Timestamp) {
+        if let Some(slots) = self.membership.overdue_revoke(now) {
+            self.writes
+                .end_stream_rows(&mut self.core, &self.cx, slots.iter().copied(), now);
+        }
         let (handlers, writes, cx) = (&self.handlers, &self.writes, &self.cx);
         let is_running = |core: &EngineCore, awaited: &Awaited| {
             !handlers.running_calls(core, cx, awaited).is_empty()

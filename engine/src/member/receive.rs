@@ -126,6 +126,7 @@ impl<C: Cluster> Member<C> {
         let deadline = next_read
             .into_iter()
             .chain(causal_poll)
+            .chain(self.handlers.stream_deadlines())
             .fold(deadline, Timestamp::min);
         let mut sleep = deadline.since(now).min(MAX_SLEEP);
         if core.has_backlogged_worker() {

@@ -75,7 +75,7 @@ impl<C: Cluster> Member<C> {
             poll_state: PollState::default(),
             records,
             handlers,
-            writes: Writes::new(settings, inbox.sender().replies(Inbound::Ack)),
+            writes: Writes::new(settings, inbox.sender().replies(Inbound::Stream)),
             inbox,
             topics: Topics::new(settings, refresh_schedule),
             membership: Membership::new::<C>(settings),

@@ -22,6 +22,7 @@ impl<C: Cluster> Member<C> {
             .shutdown
             .deadlines()
             .chain(self.membership.deadlines())
+            .chain(self.handlers.stream_deadlines())
             .chain(
                 self.causal
                     .iter()

@@ -1,5 +1,6 @@
 //! A stream whose keys go on while earlier records await their acknowledgements.
 
+mod flushes;
 mod scenario;
 mod search;
 mod store;
@@ -205,10 +206,6 @@ fn withdrawn_records_use_no_attempt() {
         |pipeline| {
             let yielded = pipeline.next();
             pipeline.engine.lose("t", 0).assign("t", 0);
-            assert!(
-                pipeline.gather().is_empty(),
-                "the key still has a record out"
-            );
             drop(yielded);
         },
         |pipeline| {

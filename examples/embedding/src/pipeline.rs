@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use keyway::{Ack, Builder, Failure, Record, RecordStream};
+use keyway::{Ack, Builder, Failure, Flush, Record, RecordStream};
 use rusqlite::Connection;
 
 const MAX_ROWS: usize = 10_000;
@@ -46,26 +46,30 @@ async fn gather(mut records: RecordStream, mut database: Connection) {
 
 fn flush(database: &mut Connection, rows: Vec<(Record, Ack)>) {
     // Another member may own the cancelled rows by now, and have written newer ones.
-    let (rejected, accepted): (Vec<_>, Vec<_>) = rows
-        .into_iter()
-        .filter(|(record, _)| !record.cancelled())
-        .partition(|_| fastrand::u32(..ROWS_PER_REJECTION) == 0);
-    let result =
-        tokio::task::block_in_place(|| upsert(database, &accepted)).map_err(Failure::unavailable);
-    for (_, ack) in accepted {
-        ack.finish(result.clone());
-    }
-    for (_, ack) in rejected {
-        ack.finish(Err::<(), _>("the store rejected this row"));
-    }
+    let rows = rows.into_iter().filter(|(record, _)| !record.cancelled());
+    let (records, acks): (Vec<_>, Vec<_>) = rows.unzip();
+    let flush = Flush::new(acks);
+    let results =
+        Vec::from_iter(
+            records
+                .iter()
+                .map(|_| match fastrand::u32(..ROWS_PER_REJECTION) {
+                    0 => Err(Failure::from("the store rejected this row")),
+                    _ => Ok(()),
+                }),
+        );
+    let accepted = records.iter().zip(&results);
+    let accepted = accepted.filter_map(|(record, result)| result.is_ok().then_some(record));
+    let written = tokio::task::block_in_place(|| upsert(database, accepted));
+    flush.finish(written.map(|()| results).map_err(Failure::unavailable));
 }
 
-fn upsert(database: &mut Connection, rows: &[(Record, Ack)]) -> rusqlite::Result<()> {
+fn upsert<'r>(
+    database: &mut Connection,
+    rows: impl Iterator<Item = &'r Record>,
+) -> rusqlite::Result<()> {
     // Of a key's rows, the last one stays.
-    let latest: HashMap<_, _> = rows
-        .iter()
-        .map(|(record, _)| (record.key(), record.value()))
-        .collect();
+    let latest: HashMap<_, _> = rows.map(|record| (record.key(), record.value())).collect();
     let transaction = database.transaction()?;
     for row in latest {
         transaction.execute("REPLACE INTO latest VALUES (?, ?)", row)?;

@@ -1,6 +1,7 @@
 //! The Kafka message and its attachments, as passed between the core, the workers and the writer.
 
 use std::fmt;
+use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyway_core::{AttemptError, ErrorKind, OverloadHooks, PayloadAccessors, Prefetch};
@@ -41,6 +42,8 @@ struct Attachments {
     spans: Option<Box<Traced>>,
     /// An outcome from an ordered stream, until the record's rerun returns it.
     nack: Option<Box<Outcome>>,
+    /// The max rows of the record's next flush, once one with it has failed.
+    max_flush_rows: Option<NonZeroU32>,
     /// With `per_key`: the hash of what orders the record.
     history_key: u64,
 }
@@ -253,6 +256,22 @@ impl Message {
         match self {
             Message::Owned(_) => 0,
             Message::Shared(shared) => lock(&shared.attachments).history_key,
+        }
+    }
+
+    pub(crate) fn max_flush_rows(&self) -> u32 {
+        let rows = match self {
+            Message::Owned(_) => None,
+            Message::Shared(shared) => lock(&shared.attachments).max_flush_rows,
+        };
+        rows.map_or(u32::MAX, NonZeroU32::get)
+    }
+
+    /// Lowers [`Self::max_flush_rows`]. A stream's records are all shared.
+    pub(crate) fn limit_flush_rows(&self, rows: Option<u32>) {
+        if let (Message::Shared(shared), Some(rows)) = (self, rows) {
+            let rows = NonZeroU32::new(rows.min(self.max_flush_rows()));
+            lock(&shared.attachments).max_flush_rows = rows;
         }
     }
 

@@ -82,8 +82,9 @@ impl Builder {
     ///
     /// [`partition_buffer`](Self::partition_buffer) and the memory budget bound the unacknowledged records, and
     /// [`concurrency`](Self::concurrency) has no effect. With the default [`metadata_limit`](Self::metadata_limit), those
-    /// of a partition span at most 54,158 offsets. Flush on a timer, and at [`RecordStream::flush_requested`]. Otherwise a revoke
-    /// waits for [`revoke_wait`](Self::revoke_wait).
+    /// of a partition span at most 54,158 offsets. Begin a [`Flush`](crate::Flush) on a timer, and at
+    /// [`RecordStream::flush_requested`]. Otherwise a revoke waits for [`revoke_wait`](Self::revoke_wait). An `Ack` counts no
+    /// longer once that wait has ended, or its partition is lost.
     ///
     /// **Drop the records that are [cancelled](Record::cancelled) before each flush.** After a lost session, they would overwrite
     /// what the next owner has written.

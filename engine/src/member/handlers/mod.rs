@@ -4,6 +4,7 @@ mod awaited_calls;
 mod conflicts;
 mod failures;
 mod reports;
+mod streams;
 mod stuck_calls;
 
 use std::time::Duration;
@@ -19,7 +20,7 @@ use self::stuck_calls::StuckCallDetector;
 use super::context::Context;
 use super::gate::EngineCore;
 use crate::api::record::Message;
-use crate::api::stream::{DroppedBy, OpenStream};
+use crate::api::stream::OpenStream;
 use crate::config::resolved::Settings;
 use crate::config::route::RoutePlan;
 use crate::workers::{Reports, WorkerPool};
@@ -32,7 +33,7 @@ pub(crate) struct Handlers {
     pools: Vec<WorkerPool>,
     /// Whether each route's handler takes batches.
     has_batches: Vec<bool>,
-    streams: Vec<OpenStream>,
+    streams: Vec<(RouteId, OpenStream)>,
     reports: Reports,
     stuck_calls: StuckCallDetector,
     conflicts: Conflicts,
@@ -44,11 +45,15 @@ pub(crate) struct Handlers {
 
 impl Handlers {
     pub(crate) fn new(settings: &Settings, pools: Vec<WorkerPool>, reports: Reports) -> Self {
-        let open_stream = |route: &RoutePlan| Some(route.needs.stream.as_ref()?.open());
+        let open_stream =
+            |(id, route): (_, &RoutePlan)| Some((RouteId(id), route.needs.stream.as_ref()?.open()));
         Self {
             pools,
             has_batches: Vec::from_iter(settings.routes.iter().map(|it| it.handler.is_batch())),
-            streams: settings.routes.iter().filter_map(open_stream).collect(),
+            streams: (0..)
+                .zip(&settings.routes)
+                .filter_map(open_stream)
+                .collect(),
             reports,
             stuck_calls: StuckCallDetector::new(settings),
             conflicts: Conflicts::new(settings),
@@ -188,31 +193,5 @@ impl Handlers {
     /// Returns the handler calls in flight, as of the last scan.
     pub(crate) fn calls(&self) -> &CallScan {
         self.stuck_calls.last_scan()
-    }
-}
-
-// Routes whose records the application reads as a stream.
-impl Handlers {
-    pub(crate) fn has_streams(&self) -> bool {
-        !self.streams.is_empty()
-    }
-
-    pub(crate) fn stream_dropped_by(&self) -> Option<DroppedBy> {
-        self.streams.iter().find_map(OpenStream::dropped_by)
-    }
-
-    pub(crate) fn close_streams(&mut self) {
-        self.streams.clear();
-    }
-
-    pub(crate) fn request_flush_of_streams(&mut self, is_requested: bool) {
-        for stream in &mut self.streams {
-            stream.request_flush(is_requested);
-        }
-    }
-
-    /// Removes the unread records of revoked partitions from the streams.
-    pub(crate) fn withdraw_cancelled_from_streams(&self) {
-        self.streams.iter().for_each(OpenStream::withdraw_cancelled);
     }
 }

@@ -81,6 +81,12 @@ impl Membership {
         self.revoke.is_some()
     }
 
+    /// Returns the partitions of the revoke in progress, if it waits for their handlers no longer.
+    pub(crate) fn overdue_revoke(&self, now: Timestamp) -> Option<&[PartitionSlot]> {
+        let revoke = self.revoke.as_ref()?;
+        (now >= revoke.deadlines()[0]).then(|| revoke.awaited.slots())
+    }
+
     /// Drives the revoke in progress. Returns its partitions once it has finished waiting. `is_running` returns true while any
     /// of these calls runs.
     pub(crate) fn poll_revoke(

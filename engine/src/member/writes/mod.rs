@@ -22,6 +22,7 @@ use self::commit_hooks::CommitHooks;
 use self::commits::CommitWaiter;
 use self::dead_letters::DeadLetterErrors;
 use self::metadata_loss::MetadataLoss;
+pub(super) use self::ordered_stream::Handover;
 use self::ordered_stream::OrderedStream;
 use self::output_errors::OutputErrors;
 use self::unchecked::UncheckedOutputs;
@@ -31,7 +32,7 @@ use crate::api::dead_letters::Origin;
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::SendRequest;
 use crate::api::record::Message;
-use crate::api::stream::StreamAck;
+use crate::api::stream::StreamEvent;
 use crate::api::trace::OpenSpan;
 use crate::base::replies::Replies;
 use crate::cluster::Cluster;
@@ -53,7 +54,6 @@ pub(crate) struct Writes {
     commit_span: Option<OpenSpan>,
     commit_hooks: CommitHooks,
     commit_waiters: Vec<CommitWaiter>,
-    /// Takes the place of the producer, if the application reads an ordered stream.
     stream: Option<OrderedStream>,
     unchecked: UncheckedOutputs,
     output_errors: OutputErrors,
@@ -64,7 +64,7 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    pub(crate) fn new(settings: &Settings, stream_acks: Replies<StreamAck>) -> Self {
+    pub(crate) fn new(settings: &Settings, stream_events: Replies<StreamEvent>) -> Self {
         Self {
             group_id: settings
                 .client
@@ -78,7 +78,7 @@ impl Writes {
             commit_span: None,
             commit_hooks: CommitHooks::new(settings.hooks.commit_outputs.clone()),
             commit_waiters: Vec::new(),
-            stream: OrderedStream::of(settings, stream_acks),
+            stream: OrderedStream::of(settings, stream_events),
             unchecked: UncheckedOutputs::default(),
             output_errors: OutputErrors::default(),
             dead_letter_errors: DeadLetterErrors::default(),

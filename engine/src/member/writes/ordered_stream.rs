@@ -1,7 +1,7 @@
-//! An ordered stream, as pipelined outputs: the stream takes the producer's place, and the `Ack` is the acknowledgement.
+//! An ordered stream. Its rows wait in their lanes' pipelines, as outputs do, until the application acknowledges them.
 //!
 //! ```text
-//!   core --> worker --> core --Send--> stream --> application --Ack--> inbox --> core
+//!   core --> worker --> core --Stream--> stream --> application --Ack--> inbox --> core
 //! ```
 //!
 //! The core knows three responses to a send: acknowledged, failed and not sent. Any other outcome, such as a permanent failure,
@@ -9,20 +9,26 @@
 //! same effect as a handler's.
 
 mod overdue;
+mod requests;
 
 use std::sync::{Arc, Weak};
 
-use foldhash::HashMap;
-use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
+use foldhash::{HashMap, HashSet};
+use keyway_core::{Epoch, LaneIndex, PartitionSlot, Sending, TaskRef, Timestamp};
 use keyway_offsets::Offset;
 use slab::Slab;
 
 use self::overdue::OverdueAcks;
+pub(crate) use self::requests::Handover;
+use self::requests::{Rows, Stage};
 use super::Writes;
 use crate::api::failure::FailureAction;
 use crate::api::outcome::Outcome;
 use crate::api::record::{Message, Record, SharedRecord};
-use crate::api::stream::{AbandonedLane, LaneChannel, StreamAck, StreamSender, Ticket};
+use crate::api::stream::{
+    AbandonedLane, LaneChannel, Response, StreamAck, StreamEvent, StreamSender, Ticket, TicketId,
+    UnseenFlush,
+};
 use crate::base::replies::Replies;
 use crate::cluster::notify::{notify_done, notify_observer};
 use crate::config::resolved::Settings;
@@ -37,19 +43,27 @@ const REWOUND: &str = "the ordered stream rewinds the record's key";
 
 pub(super) struct OrderedStream {
     sender: Arc<StreamSender>,
-    replies: Replies<StreamAck>,
+    replies: Replies<StreamEvent>,
     /// By ticket.
     unacked: Slab<Unacked>,
     /// The core reuses its lane indexes, which bounds this.
     lanes: HashMap<LaneIndex, Lane>,
-    /// The number of lanes that [need their acknowledgements](Lane::is_blocked).
-    blocked_lanes: usize,
+    /// The lanes that [fill their windows](Lane::is_full).
+    full_windows: HashSet<LaneIndex>,
+    /// By slot.
+    partitions: Vec<Rows>,
+    /// True once the application has begun a flush.
+    uses_flushes: bool,
+    /// The flushes that have begun since the last request was decided.
+    unseen_flushes: Vec<UnseenFlush>,
     outgoing: Vec<(Record, Ticket)>,
     acknowledged: Vec<Sending<Message>>,
     /// The assignments whose fetches the core has paused.
     paused: HashMap<PartitionSlot, Option<Epoch>>,
     /// True if a rate limit or a delay can fill the buffers, which no flush would relieve.
     is_throttled: bool,
+    /// True if records can wait for timers of their own, so that the oldest one of a full hole map is out alone.
+    has_timed_lanes: bool,
     overdue: OverdueAcks,
 }
 
@@ -57,6 +71,7 @@ pub(super) struct OrderedStream {
 struct Unacked {
     sending: Sending<Message>,
     sequence: u64,
+    stage: Stage,
     /// When it was first seen with the application, or `NEVER`.
     yielded_at: Timestamp,
 }
@@ -66,6 +81,9 @@ struct Lane {
     unacked: u32,
     /// At most the window of the core's pipeline, which restarts at one record after a rewind.
     window: u32,
+    rows: Rows,
+    /// True from a failure until the next success. A flush that is only split does not count.
+    is_retrying: bool,
     /// The lowest record that has to run again. The outcomes of later ones don't count.
     first_nack: Option<(Offset, Weak<SharedRecord>)>,
 }
@@ -76,15 +94,49 @@ impl Writes {
     }
 
     /// Call it while the core has no pending send. Successes wait for [`Writes::apply_stream_acks`].
-    pub(crate) fn on_stream_ack(
+    pub(crate) fn on_stream_event(
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
-        ack: StreamAck,
+        event: StreamEvent,
+        now: Timestamp,
+    ) {
+        let Some(stream) = &mut self.stream else {
+            return;
+        };
+        match event {
+            StreamEvent::Ack(ack) => stream.on_ack(core, cx, ack, now),
+            StreamEvent::FlushBegan(ids, unseen) => stream.on_flush(&ids, unseen),
+            StreamEvent::FlushEnded(acks) => {
+                for ack in acks {
+                    stream.on_ack(core, cx, ack, now);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn stream_record(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        sending: Sending<Message>,
         now: Timestamp,
     ) {
         if let Some(stream) = &mut self.stream {
-            stream.on_ack(core, cx, ack, now);
+            stream.send(core, cx, sending, now);
+        }
+    }
+
+    /// Stops waiting for the `Ack`s of these partitions, whose assignments end. Otherwise a lost one would block its key in the next.
+    pub(crate) fn end_stream_rows(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        slots: impl Iterator<Item = PartitionSlot>,
+        now: Timestamp,
+    ) {
+        if let Some(stream) = &mut self.stream {
+            stream.end_rows(core, cx, &slots.collect(), now);
         }
     }
 
@@ -134,15 +186,24 @@ impl Writes {
         lanes.map(|lane| AbandonedLane::new(lane.channel)).collect()
     }
 
-    pub(crate) fn needs_stream_acks(&self, core: &EngineCore, cx: &Context) -> bool {
-        self.stream
-            .as_ref()
-            .is_some_and(|it| it.needs_acks(core, cx))
+    /// Tells `request` whether the member waits for a flush. Only then may the application get that signal again.
+    pub(crate) fn request_flush(
+        &mut self,
+        core: &EngineCore,
+        cx: &Context,
+        handover: Option<Handover>,
+        request: impl FnOnce(bool),
+    ) {
+        let Some(stream) = &mut self.stream else {
+            return request(handover.is_some());
+        };
+        request(stream.needs_flush(core, cx, handover));
+        stream.unseen_flushes.clear();
     }
 }
 
 impl OrderedStream {
-    pub(super) fn of(settings: &Settings, replies: Replies<StreamAck>) -> Option<Self> {
+    pub(super) fn of(settings: &Settings, replies: Replies<StreamEvent>) -> Option<Self> {
         let route = settings
             .routes
             .iter()
@@ -160,11 +221,15 @@ impl OrderedStream {
             replies,
             unacked: Slab::new(),
             lanes: HashMap::default(),
-            blocked_lanes: 0,
+            full_windows: HashSet::default(),
+            partitions: Vec::new(),
+            uses_flushes: false,
+            unseen_flushes: Vec::new(),
             outgoing: Vec::new(),
             acknowledged: Vec::new(),
             paused: HashMap::default(),
             is_throttled: rates.iter().any(Option::is_some) || !route.overload.delay.is_zero(),
+            has_timed_lanes: route.rates.key.is_some() || !route.overload.delay.is_zero(),
         })
     }
 
@@ -183,7 +248,7 @@ impl OrderedStream {
     }
 
     /// Queues a record for the next [`OrderedStream::flush`].
-    pub(super) fn send(
+    fn send(
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
@@ -195,22 +260,29 @@ impl OrderedStream {
             return rerun(core, cx, sending, now);
         };
         let new_lane = || Lane {
-            channel: LaneChannel::new(self.replies.clone()),
+            channel: LaneChannel::new(self.replies.clone(), &self.sender),
             unacked: 0,
             window: u32::MAX,
+            rows: Rows::default(),
+            is_retrying: false,
             first_nack: None,
         };
         let lane = self.lanes.entry(at.lane).or_insert_with(new_lane);
-        self.blocked_lanes -= usize::from(lane.is_blocked());
         // After a nack, the core sends nothing of the lane until it has rewound it.
         if lane.first_nack.is_some() {
             *lane = Lane {
                 window: 1,
+                is_retrying: lane.is_retrying,
                 ..new_lane()
             };
         }
-        lane.unacked += 1;
-        self.blocked_lanes += usize::from(lane.is_blocked());
+        let channel = Arc::clone(&lane.channel);
+        let stage = if lane.is_retrying {
+            Stage::Retry
+        } else {
+            Stage::Gathered
+        };
+        self.count(&at, stage, 1, |lane| lane.unacked += 1);
         let shared = sending.payload.into_shared();
         sending.payload = Message::Shared(Arc::clone(&shared));
         let record = Record::new(Message::Shared(shared), &at, fence, Arc::clone(&cx.shared));
@@ -218,13 +290,10 @@ impl OrderedStream {
         self.unacked.insert(Unacked {
             sending,
             sequence: id.sequence,
+            stage,
             yielded_at: Timestamp::NEVER,
         });
-        let ticket = Ticket {
-            id,
-            channel: Arc::clone(&lane.channel),
-        };
-        self.outgoing.push((record, ticket));
+        self.outgoing.push((record, Ticket { id, channel }));
     }
 
     pub(super) fn flush(&mut self) {
@@ -233,25 +302,62 @@ impl OrderedStream {
         }
     }
 
+    /// Returns the ticket's row, unless that has ended. Another may have its index by now.
+    fn row_mut(&mut self, id: TicketId) -> Option<&mut Unacked> {
+        let row = self.unacked.get_mut(id.index)?;
+        (row.sequence == id.sequence).then_some(row)
+    }
+
+    fn on_flush(&mut self, ids: &[TicketId], unseen: UnseenFlush) {
+        self.uses_flushes = true;
+        self.unseen_flushes.push(unseen);
+        for &id in ids {
+            if let Some(row) = self.row_mut(id) {
+                let at = row.sending.at;
+                let before = std::mem::replace(&mut row.stage, Stage::Flushing);
+                self.count(&at, before, -1, |_| ());
+                self.count(&at, Stage::Flushing, 1, |_| ());
+            }
+        }
+    }
+
+    fn end_rows(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        slots: &HashSet<PartitionSlot>,
+        now: Timestamp,
+    ) {
+        let rows = self.unacked.iter();
+        let ended = rows.filter(|(_, row)| slots.contains(&row.sending.at.slot));
+        for index in Vec::from_iter(ended.map(|(index, _)| index)) {
+            let Unacked { sending, stage, .. } = self.unacked.remove(index);
+            self.count(&sending.at, stage, -1, |_| ());
+            self.lanes.remove(&sending.at.lane);
+            self.full_windows.remove(&sending.at.lane);
+            rerun(core, cx, sending, now);
+        }
+    }
+
     fn on_ack(
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
-        StreamAck { id, outcome }: StreamAck,
+        StreamAck { id, response }: StreamAck,
         now: Timestamp,
     ) {
-        let Some(Unacked { mut sending, .. }) = self.unacked.try_remove(id.index) else {
+        if self.row_mut(id).is_none() {
             return;
-        };
-        let is_skipped = matches!(outcome, Outcome::Skip);
-        match outcome {
-            Outcome::Done | Outcome::Skip => {}
-            Outcome::DoneWith(update) => sending.update = Some(update),
-            nack => return self.on_nack(core, cx, sending, nack, now),
         }
-        self.record_response(sending.at.lane, |lane| {
-            lane.window = lane.window.saturating_add(1);
-        });
+        let mut row = self.unacked.remove(id.index);
+        let is_skipped = matches!(response.outcome, Outcome::Skip);
+        match response.outcome {
+            Outcome::Done | Outcome::Skip => {}
+            Outcome::DoneWith(update) => row.sending.update = Some(update),
+            _ => return self.on_nack(core, cx, row, response, now),
+        }
+        let mut sending = row.sending;
+        self.count(&sending.at, row.stage, -1, Lane::record_ack);
         sending.payload = notify_done(
             cx.observer(),
             &sending.at,
@@ -266,16 +372,21 @@ impl OrderedStream {
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
-        mut sending: Sending<Message>,
-        nack: Outcome,
+        Unacked {
+            mut sending, stage, ..
+        }: Unacked,
+        nack: Response,
         now: Timestamp,
     ) {
         let (at, record) = (sending.at, sending.payload.into_shared());
         sending.payload = Message::Shared(Arc::clone(&record));
-        let is_first = self.record_response(at.lane, |lane| lane.record_nack(at.offset, &record))
-            == Some(true);
-        match nack {
-            _ if !is_first => {}
+        sending.payload.limit_flush_rows(nack.max_flush_rows);
+        let is_split = nack.max_flush_rows.is_some() && nack.outcome == Outcome::NotTaken;
+        let is_first = self.count(&at, stage, -1, |lane| {
+            lane.record_nack(at.offset, &record, is_split)
+        });
+        match nack.outcome {
+            _ if is_first != Some(true) => {}
             Outcome::NotTaken => {}
             Outcome::Failed(failure)
                 if matches!(failure.action(), FailureAction::Retry(_))
@@ -294,48 +405,46 @@ impl OrderedStream {
         rerun(core, cx, sending, now);
     }
 
-    fn record_response<T>(
+    /// Adds rows in this stage to the counts of the record's partition and lane, and updates that lane.
+    fn count<T>(
         &mut self,
-        index: LaneIndex,
+        at: &TaskRef,
+        stage: Stage,
+        rows: isize,
         update: impl FnOnce(&mut Lane) -> T,
     ) -> Option<T> {
-        let lane = self.lanes.get_mut(&index)?;
-        self.blocked_lanes -= usize::from(lane.is_blocked());
-        lane.unacked -= 1;
+        if self.partitions.len() <= at.slot.index() {
+            self.partitions.resize(at.slot.index() + 1, Rows::default());
+        }
+        self.partitions[at.slot.index()].add(stage, rows);
+        let lane = self.lanes.get_mut(&at.lane)?;
+        let was_full = lane.is_full();
+        lane.rows.add(stage, rows);
         let result = update(lane);
-        self.blocked_lanes += usize::from(lane.is_blocked());
+        match (was_full, lane.is_full()) {
+            (false, true) => self.full_windows.insert(at.lane),
+            (true, false) => self.full_windows.remove(&at.lane),
+            _ => false,
+        };
         Some(result)
-    }
-
-    /// Returns true if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
-    fn needs_acks(&self, core: &EngineCore, cx: &Context) -> bool {
-        let (buffered, running) = core.load();
-        if running > 0 {
-            return false;
-        }
-        if self.blocked_lanes > 0 && buffered > self.unacked.len() {
-            return true;
-        }
-        if self.is_throttled && 2 * self.unacked.len() < buffered {
-            return false;
-        }
-        let mut paused = self.paused.iter();
-        core.is_full()
-            || paused.any(|(&slot, &epoch)| {
-                cx.slots.epoch(slot) == epoch && core.has_writes_in_flight(slot)
-            })
     }
 }
 
 impl Lane {
-    /// Returns true if the lane has recovered from a failure, and fills its window. A retry waits for the application's timer,
-    /// or keys that keep failing would cut everyone's batches short.
-    fn is_blocked(&self) -> bool {
-        self.window > 1 && self.unacked >= self.window
+    /// Returns true if the lane catches up after a rewind, and can have no further row out.
+    fn is_full(&self) -> bool {
+        !self.is_retrying && self.unacked >= self.window
+    }
+
+    fn record_ack(&mut self) {
+        self.unacked -= 1;
+        self.window = self.window.saturating_add(1);
+        self.is_retrying &= self.first_nack.is_some();
     }
 
     /// Returns true if this is now the lane's first record that has to run again.
-    fn record_nack(&mut self, offset: Offset, record: &Arc<SharedRecord>) -> bool {
+    fn record_nack(&mut self, offset: Offset, record: &Arc<SharedRecord>, is_split: bool) -> bool {
+        self.unacked -= 1;
         if self
             .first_nack
             .as_ref()
@@ -343,6 +452,7 @@ impl Lane {
         {
             return false;
         }
+        self.is_retrying = !is_split;
         let previous = self.first_nack.replace((offset, Arc::downgrade(record)));
         if let Some(later) = previous.and_then(|(_, record)| record.upgrade()) {
             later.replace_nack(None);

@@ -12,8 +12,7 @@ use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 
 impl Writes {
-    /// Returns a record's outputs if they go to the cluster. Otherwise passes the record to the ordered stream, or reports it
-    /// to the core as failed or not sent.
+    /// Returns a record's outputs if they go to the cluster. Otherwise reports the record to the core as failed or not sent.
     pub(crate) fn admit_outputs(
         &mut self,
         core: &mut EngineCore,
@@ -21,10 +20,6 @@ impl Writes {
         mut sending: Sending<Message>,
         now: Timestamp,
     ) -> Option<Sending<Message>> {
-        if let Some(stream) = &mut self.stream {
-            stream.send(core, cx, sending, now);
-            return None;
-        }
         if sending.held_back {
             drop(sending.payload.take_outputs());
             if cx.shared.stages_outputs() {

@@ -27,6 +27,10 @@ pub(super) struct Scenario {
     pub(super) flush_time: Duration,
     /// True if the loop goes on gathering during a flush.
     pub(super) is_background: bool,
+    /// False if the loop finishes each `Ack` by itself.
+    pub(super) uses_flushes: bool,
+    /// At a request the loop flushes only the largest of this many tables.
+    pub(super) tables: u32,
     /// The first flush from each of these times on fails as a whole.
     pub(super) failed_flushes: Vec<(Duration, Outcome)>,
     /// The numbers of the records that the store rejects. It accepts a retry.
@@ -41,12 +45,17 @@ pub(super) struct Input {
 }
 
 impl Scenario {
-    pub(super) fn random(seed: u64) -> Self {
+    pub(super) fn random(seed: u64, uses_flushes: bool) -> Self {
         let rng = &mut Rng::with_seed(seed);
         let backlog = rng.u32(200..1_500);
         let live_for = pick(rng, [0, 0, 10, 20]) * SECOND;
         let failed_flushes = (0..pick(rng, [0, 0, 1, 1, 2]))
-            .map(|_| (live_for.mul_f32(rng.f32()), of_whole_flush(rng)))
+            .map(|_| {
+                (
+                    live_for.mul_f32(rng.f32()),
+                    of_whole_flush(rng, uses_flushes),
+                )
+            })
             .collect();
         let rejected_rows = (0..pick(rng, [0, 0, 1, 4]))
             .map(|_| (rng.u32(..backlog), of_one_row(rng)))
@@ -62,6 +71,12 @@ impl Scenario {
             tick: pick(rng, [1, 2, 5]) * SECOND,
             flush_time: pick(rng, [1, 4, 20]) * STEP,
             is_background: rng.bool(),
+            uses_flushes,
+            tables: if uses_flushes {
+                pick(rng, [1, 1, 3])
+            } else {
+                1
+            },
             failed_flushes,
             rejected_rows,
         }
@@ -98,9 +113,10 @@ fn retryable(rng: &mut Rng) -> Outcome {
     pick(rng, outcomes)
 }
 
-/// An overloaded flush makes the stream crawl, which is a known limit. So this pipeline follows the manual's advice.
-fn of_whole_flush(rng: &mut Rng) -> Outcome {
+/// Without a `Flush`, each overloaded row counts as a rejected call. So such a pipeline reports an outage instead.
+fn of_whole_flush(rng: &mut Rng, uses_flushes: bool) -> Outcome {
     match retryable(rng) {
+        outcome if uses_flushes => outcome,
         Outcome::Failed(failure) if matches!(failure.action(), FailureAction::Overloaded(_)) => {
             Failure::unavailable(failure).into()
         }

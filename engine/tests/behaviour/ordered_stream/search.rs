@@ -14,12 +14,12 @@ use futures_util::FutureExt as _;
 use keyway::__private::test_kit;
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{
-    Ack, BatchOutcome, Builder, DeadLetters, Exhausted, Failure, Outcome, Record, RecordStream,
-    Retry,
+    Ack, BatchOutcome, Builder, DeadLetters, Exhausted, Failure, Flush, Outcome, Record,
+    RecordStream, Retry,
 };
 
 use super::scenario::{Input, STEP, Scenario};
-use super::store::Store;
+use super::store::{Store, number_in};
 use crate::streams::poll;
 use crate::world::{SECOND, base_builder, committed_offset, engine};
 
@@ -41,19 +41,13 @@ struct Gathering {
     rows: Vec<(Record, Ack)>,
     next_tick: Duration,
     /// Each with the time at which it ends.
-    uploads: VecDeque<(Duration, Vec<(Ack, Outcome)>)>,
+    uploads: VecDeque<(Duration, Box<dyn FnOnce()>)>,
 }
 
 impl Gathering {
     fn step(&mut self, scenario: &Scenario, store: &mut Store) {
-        while self
-            .uploads
-            .front()
-            .is_some_and(|(end, _)| *end <= store.now)
-        {
-            let (_, acks) = self.uploads.pop_front().expect("an upload");
-            acks.into_iter()
-                .for_each(|(ack, outcome)| ack.finish(outcome));
+        while let Some((_, finish)) = self.uploads.pop_front_if(|(end, _)| *end <= store.now) {
+            finish();
         }
         if !scenario.is_background && !self.uploads.is_empty() {
             return;
@@ -67,16 +61,47 @@ impl Gathering {
         }
         let is_requested = self.records.flush_requested().now_or_never().is_some();
         if (is_tick || is_requested) && !self.rows.is_empty() {
-            let outcomes = match store.flush(self.rows.iter().map(|(record, _)| record)) {
-                BatchOutcome::Each(outcomes) => outcomes,
-                BatchOutcome::All(outcome) => vec![outcome; self.rows.len()],
-                other => unreachable!("{other:?}"),
-            };
-            let acks = self.rows.drain(..).map(|(_, ack)| ack).zip(outcomes);
+            let (records, acks) = self.take_largest(if is_tick { 1 } else { scenario.tables });
+            let finish = upload(acks, store.flush(records.iter()), scenario.uses_flushes);
             self.uploads
-                .push_back((store.now + scenario.flush_time, acks.collect()));
+                .push_back((store.now + scenario.flush_time, finish));
         }
     }
+
+    fn take_largest(&mut self, tables: u32) -> (Vec<Record>, Vec<Ack>) {
+        let table_of = |(record, _): &(Record, Ack)| number_in(record.key()) / 4 % tables;
+        let size = |table: &u32| {
+            self.rows
+                .iter()
+                .filter(|row| table_of(row) == *table)
+                .count()
+        };
+        let largest = (0..tables).max_by_key(size);
+        self.rows
+            .extract_if(.., |row| Some(table_of(row)) == largest)
+            .unzip()
+    }
+}
+
+/// Begins an upload, and returns what ends it.
+fn upload(acks: Vec<Ack>, result: BatchOutcome, uses_flushes: bool) -> Box<dyn FnOnce()> {
+    if uses_flushes {
+        let flush = Flush::new(acks);
+        return Box::new(|| match result {
+            BatchOutcome::All(outcome) => flush.finish(outcome),
+            each => flush.finish(each),
+        });
+    }
+    let outcomes = match result {
+        BatchOutcome::Each(outcomes) => outcomes,
+        BatchOutcome::All(outcome) => vec![outcome; acks.len()],
+        other => unreachable!("{other:?}"),
+    };
+    Box::new(|| {
+        for (ack, outcome) in acks.into_iter().zip(outcomes) {
+            ack.finish(outcome);
+        }
+    })
 }
 
 #[derive(Debug)]
@@ -167,8 +192,10 @@ impl Run {
         }
     }
 
-    /// The stream is allowed a flush and a tick for each hole map of offsets. For each failed flush it is allowed two ticks, and the flushes in
-    /// which the window of its largest key doubles again. Uploads in the background may take any number, which is a known limit.
+    /// The stream is allowed a flush for each hole map of offsets. For each failed flush it is allowed two ticks, and the flushes in
+    /// which the window of its largest key doubles again.
+    ///
+    /// Without `Flush`, each hole map also takes a tick, and uploads in the background may be any number.
     fn misses(&self, handler: &Self, scenario: &Scenario, inputs: &[Input]) -> bool {
         let mut sizes = BTreeMap::<_, u32>::new();
         inputs
@@ -177,9 +204,10 @@ impl Run {
         let doublings = sizes.values().max().expect("a key").ilog2() + 1;
         let maps = (self.offsets / MAP_OFFSETS) as u32;
         let allowed = maps + self.failed_flushes * doublings;
-        let ticks = 3 + maps + 2 * self.failed_flushes;
+        let ticks = 3 + 2 * self.failed_flushes + if scenario.uses_flushes { 0 } else { maps };
+        let counts_flushes = scenario.uses_flushes || !scenario.is_background;
         self.time > 2 * handler.time + ticks * scenario.tick + allowed * scenario.flush_time
-            || (!scenario.is_background && self.flushes > 3 * handler.flushes + allowed)
+            || (counts_flushes && self.flushes > 3 * handler.flushes + allowed)
     }
 }
 
@@ -205,13 +233,22 @@ fn miss(scenario: &Scenario) -> Option<String> {
 
 #[test]
 fn stream_keeps_up_with_a_batch_handler() {
+    search(true);
+}
+
+#[test]
+fn stream_keeps_up_without_flushes() {
+    search(false);
+}
+
+fn search(uses_flushes: bool) {
     let seeds = std::env::var("KEYWAY_STREAM_SEEDS").unwrap_or("0..60".into());
     let (from, to) = seeds.split_once("..").expect("FROM..TO");
     let seeds = from.parse::<u64>().expect("a seed")..to.parse().expect("a seed");
     let misses = Vec::from_iter(
         seeds
             .clone()
-            .filter_map(|seed| miss(&Scenario::random(seed))),
+            .filter_map(|seed| miss(&Scenario::random(seed, uses_flushes))),
     );
     let report = format!(
         "{} misses in {seeds:?}\n{}",
@@ -238,17 +275,61 @@ fn plain() -> Scenario {
         tick: 5 * SECOND,
         flush_time: SECOND,
         is_background: false,
+        uses_flushes: true,
+        tables: 1,
         failed_flushes: Vec::new(),
         rejected_rows: Vec::new(),
     }
 }
 
 #[test]
-fn unavailable_flush_is_no_crawl() {
+fn rejected_flush_is_no_crawl() {
+    let overloaded = Failure::overloaded_for(5 * SECOND, "429");
+    for (failure, uses_flushes) in [(Failure::unavailable("429"), false), (overloaded, true)] {
+        let scenario = Scenario {
+            failed_flushes: vec![(Duration::ZERO, failure.into())],
+            partition_buffer: Some(200),
+            uses_flushes,
+            ..plain()
+        };
+        assert_eq!(miss(&scenario), None);
+    }
+}
+
+#[test]
+fn background_uploads_are_no_flush_storm() {
     let scenario = Scenario {
-        failed_flushes: vec![(Duration::ZERO, Outcome::Failed(Failure::unavailable("429")))],
-        partition_buffer: Some(200),
+        partitions: 4,
+        keys: 40,
+        live_for: 20 * SECOND,
+        is_background: true,
+        failed_flushes: vec![(Duration::ZERO, Failure::unavailable("down").into())],
         ..plain()
     };
     assert_eq!(miss(&scenario), None);
+}
+
+#[test]
+fn compacted_topic_needs_no_timer() {
+    assert_eq!(
+        miss(&Scenario {
+            gap: 1_000,
+            ..plain()
+        }),
+        None
+    );
+}
+
+#[test]
+fn flushes_of_one_table_need_no_timer() {
+    let scenario = Scenario {
+        backlog: 2_000,
+        partition_buffer: Some(200),
+        tables: 8,
+        tick: 10 * SECOND,
+        flush_time: STEP,
+        ..plain()
+    };
+    let run = Run::of_stream(&scenario, &scenario.inputs());
+    assert!(run.time <= 3 * scenario.tick, "{run:?}");
 }

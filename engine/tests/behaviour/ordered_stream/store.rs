@@ -21,7 +21,7 @@ pub(super) struct Store {
     latest: BTreeMap<u32, u32>,
 }
 
-fn number_in(bytes: Option<&[u8]>) -> u32 {
+pub(super) fn number_in(bytes: Option<&[u8]>) -> u32 {
     u32::from_be_bytes(bytes.expect("a number").try_into().expect("four bytes"))
 }
 

@@ -6,7 +6,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use keyway::hooks::Sender;
-use keyway::{Ack, Failure, Outcome, Output, Record, RecordStream};
+use keyway::{Ack, Failure, Flush, Outcome, Output, Record, RecordStream};
 use keyway_tests::proxy::Proxy;
 use keyway_tests::wait;
 
@@ -23,8 +23,8 @@ fn store(record: &Record) {
     WRITTEN.lock().expect("no panic").push(record.offset());
 }
 
-fn write(rows: &[(Record, Ack)]) -> impl Future<Output = std::io::Result<()>> + use<> {
-    rows.iter().for_each(|(record, _)| store(record));
+fn write(rows: &[Record]) -> impl Future<Output = std::io::Result<()>> + use<> {
+    rows.iter().for_each(store);
     std::future::ready(Ok(()))
 }
 

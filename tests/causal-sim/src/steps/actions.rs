@@ -28,6 +28,7 @@ pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
                 world.members[m].transaction = Some(transaction);
                 accept_plan(world, m, planned.plan)?;
             }
+            Action::Stream(_) => unreachable!("no route is a stream"),
             Action::Send(sending) => super::outputs::send(world, m, sending)?,
             Action::Completed { at, .. } => super::outputs::leave_pipeline(world, m, &at)?,
             Action::Pause(slot) => world.members[m].slots[slot.index()].paused = true,

@@ -354,6 +354,7 @@ impl Bench {
                 Action::Send(sending) if sending.held_back => {
                     self.core.outputs_not_sent(sending, self.now);
                 }
+                Action::Stream(_) => unreachable!("no route is a stream"),
                 Action::Send(sending) => self.sends.push(sending),
                 Action::Commit(plan) => {
                     assert!(self.plan.is_none(), "two commit plans in flight");

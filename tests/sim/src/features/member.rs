@@ -165,6 +165,7 @@ fn core_config(scenario: &Scenario, kind: Kind, seed: u64) -> Config<Record> {
             is_skipped: |record| record.id % 5 == 0,
             take_skipped: |record| record.id % 5 == 0,
             reports_completions: true,
+            is_streamed: false,
         },
         ledger: scenario.remembers_failures.then_some(LedgerSetup {
             process: seed as u32,

@@ -38,6 +38,7 @@ impl World {
                 Action::Crash(event) => self.check_crash_event(event)?,
                 Action::Pause(slot) => self.member.assignment(slot).is_paused = true,
                 Action::Resume(slot) => self.member.assignment(slot).is_paused = false,
+                Action::Stream(_) => unreachable!("no route is a stream"),
                 Action::Send(sending) => self.queue_send(sending),
                 Action::Completed { at, payload, .. } => {
                     self.partitions[at.slot.index()].judge.complete(&payload)?;

@@ -69,6 +69,7 @@ pub(super) fn execute_actions(world: &mut World, index: usize) -> Check {
                 })?;
                 world.coverage.hit(Event::SkippedAfterRetries);
             }
+            Action::Stream(_) => unreachable!("no route is a stream"),
             Action::Send(sending) => super::outputs::on_request(world, index, sending)?,
             Action::WriteDeadLetter(letter) => {
                 super::dead_letters::on_request(world, index, letter)?;

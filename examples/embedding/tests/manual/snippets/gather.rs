@@ -2,8 +2,9 @@ async fn flush(rows: &mut Vec<(Record, Ack)>) {
     // Another member may own these by now, and have written newer rows.
     rows.retain(|(record, _)| !record.cancelled());
     if !rows.is_empty() {
-        let result = write(rows).await.map_err(Failure::unavailable);
-        rows.drain(..).for_each(|(_, ack)| ack.finish(result.clone()));
+        let (records, acks): (Vec<_>, Vec<_>) = rows.drain(..).unzip();
+        let flush = Flush::new(acks);
+        flush.finish(write(&records).await.map_err(Failure::unavailable));
     }
 }
 

@@ -1,0 +1,107 @@
+//! Makes a pipeline's flushes smaller after they have failed.
+//!
+//! The stream yields no more rows than the next flush may have, and then requests that flush. There are two limits:
+//!
+//! | limit | halves when | so that |
+//! |---|---|---|
+//! | the stream's | a flush is rejected, or has an error that may be an outage. Successes raise it again | flushes fit a quota |
+//! | a row's own | its flush fails, unless it was rejected | a bad row ends up alone |
+
+use std::time::Duration;
+
+use crate::api::record::Record;
+
+/// The pause after a failed flush, which doubles until one succeeds, and its max.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// The first success adds this part of the limit, and each further one twice as much. So few flushes exceed a steady quota.
+const FIRST_STEP_PART: u32 = 16;
+
+#[derive(Debug)]
+pub(super) struct FlushLimit {
+    /// False until a flush has failed. No row is counted before.
+    is_active: bool,
+    max_rows: u32,
+    step: u32,
+    next_pause: Duration,
+    /// The counted rows that are with the application and in no flush, and the lowest of their own limits.
+    gathered: u32,
+    max_gathered: u32,
+    /// Tells those from rows that were written off.
+    round: u32,
+}
+
+/// A row's part in the count of gathered rows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Counted {
+    round: u32,
+    /// True if the row has to be flushed alone.
+    pub(super) is_isolated: bool,
+}
+
+impl Default for FlushLimit {
+    fn default() -> Self {
+        Self {
+            is_active: false,
+            max_rows: u32::MAX,
+            step: 0,
+            next_pause: PAUSE.0,
+            gathered: 0,
+            max_gathered: u32::MAX,
+            round: 0,
+        }
+    }
+}
+
+impl FlushLimit {
+    /// Returns true if a flush has to begin before the next row is yielded.
+    pub(super) fn is_reached(&self, next: Option<&Record>) -> bool {
+        let of_next = || next.map_or(u32::MAX, |record| record.message.max_flush_rows());
+        self.gathered > 0 && self.gathered >= self.max_rows.min(self.max_gathered).min(of_next())
+    }
+
+    pub(super) fn count(&mut self, record: &Record) -> Option<Counted> {
+        let max_rows = self.is_active.then(|| record.message.max_flush_rows())?;
+        self.gathered += 1;
+        self.max_gathered = self.max_gathered.min(max_rows);
+        Some(Counted {
+            round: self.round,
+            is_isolated: max_rows == 1,
+        })
+    }
+
+    /// Records that a row is in a flush, or has its response.
+    pub(super) fn uncount(&mut self, row: Counted) {
+        if row.round == self.round {
+            self.gathered -= 1;
+        }
+        if self.gathered == 0 {
+            self.max_gathered = u32::MAX;
+        }
+    }
+
+    /// Forgets the gathered rows, so that a lost `Ack` does not stop the stream.
+    pub(super) fn write_off(&mut self) {
+        (self.gathered, self.max_gathered) = (0, u32::MAX);
+        self.round = self.round.wrapping_add(1);
+    }
+
+    /// Begins to obey the rows' own limits.
+    pub(super) fn activate(&mut self) {
+        self.is_active = true;
+    }
+
+    /// Lowers the stream's limit after a flush of this many rows, and returns the pause before the next.
+    pub(super) fn back_off(&mut self, rows: u32) -> Duration {
+        self.max_rows = self.max_rows.min(rows.div_ceil(2));
+        self.step = self.max_rows.div_ceil(FIRST_STEP_PART);
+        let doubled = PAUSE.1.min(2 * self.next_pause);
+        std::mem::replace(&mut self.next_pause, doubled)
+    }
+
+    pub(super) fn record_success(&mut self) {
+        self.max_rows = self.max_rows.saturating_add(self.step);
+        self.step = self.step.saturating_mul(2);
+        self.next_pause = PAUSE.0;
+    }
+}
