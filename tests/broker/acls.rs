@@ -1,12 +1,12 @@
 //! ACLs that are revoked and granted again, in a cluster that requires authentication.
 
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::time::Duration;
 
 use keyway::{
-    ClientError, CommitMode, DeniedWhat, Health, Keyway, NotReady, Output, Record, Retry, StartAt,
-    StopReason,
+    Assigned, Builder, ClientError, CommitMode, DeniedWhat, Health, Keyway, NotReady, Outcome,
+    Output, Record, Retry, RiderState, StartAt, StopReason,
 };
 use keyway_tests::cluster::{Cluster, Config, PROTECTED, READER, Resource};
 use keyway_tests::command::{keyway, run_json};
@@ -115,21 +115,105 @@ fn recovers_from_revoked_group_acl() {
     assert_eq!(world.committed_holes(), [(60, 0)]);
 }
 
-/// Under the consumer protocol librdkafka treats a group authorization error as fatal, and the client does not recover.
-/// The member must stop, and not only log the error.
-#[test]
-fn revoked_group_acl_is_fatal_under_kip_848() {
-    let world = world();
-    world.fill(20, 5);
-    let member = start_reader(&world, Protocol::Consumer);
-    world.until_finished(20);
-    world.cluster.revoke(Resource::Group(&world.group));
-    match member.join_failed() {
-        StopReason::Client(ClientError::Fatal { text, .. }) => {
-            assert!(text.contains("authorization failed"), "{text}");
-        }
-        reason => panic!("{reason}"),
+#[derive(Clone)]
+struct Count(u8);
+
+impl RiderState for Count {
+    type Update = u8;
+
+    fn apply(&mut self, more: &u8) {
+        self.0 += more;
     }
+
+    fn encode(&self, _: usize) -> Option<Vec<u8>> {
+        Some(vec![self.0])
+    }
+}
+
+/// Under the consumer protocol librdkafka takes a missing group ACL for a fatal error. All records have one key.
+fn assert_consumer_is_replaced(configure: impl FnOnce(Builder, &World<'_>) -> Builder) {
+    let world = world();
+    let (started, restored) = (
+        Arc::new(Mutex::new(Vec::new())),
+        Arc::new(Mutex::new(Vec::new())),
+    );
+    let (release, held) = mpsc::channel::<()>();
+    let (starts, restores, held) = (
+        Arc::clone(&started),
+        Arc::clone(&restored),
+        Mutex::new(held),
+    );
+    let builder = Keyway::builder(world.client())
+        .group(&world.group)
+        .property("group.protocol", "consumer");
+    let builder = READER
+        .iter()
+        .fold(builder, |builder, (name, value)| {
+            builder.property(name, value)
+        })
+        .topics([&world.topic])
+        .rider_state(move |assigned: &Assigned| {
+            let count = assigned.rider.bytes().map_or(0, |bytes| bytes[0]);
+            restores.lock().expect("no panic").push(count);
+            Count(count)
+        })
+        .handler(move |record: &Record| {
+            starts.lock().expect("no panic").push(record.offset());
+            if record.offset() == 20 {
+                let _ = held.lock().expect("no panic").recv();
+            }
+            Outcome::done_with(1_u8)
+        });
+    let engine = configure(builder, &world).build().expect("valid settings");
+    let engine = engine.start().expect("a start");
+    let last_start = || started.lock().expect("no panic").last().copied();
+    let offset = || world.committed().first().map(|commit| commit.offset);
+    world.fill(40, 1);
+    wait::until("the held record", WAIT_TIMEOUT, || {
+        (last_start() == Some(20) && offset() == Some(20)).then_some(())
+    });
+
+    world.cluster.revoke(Resource::Group(&world.group));
+    wait::until("the loss", WAIT_TIMEOUT, || {
+        let is_reported = is_denied(&engine.health(), |what| *what == DeniedWhat::Group);
+        (is_reported && engine.status().partitions.is_empty()).then_some(())
+    });
+    drop(release);
+    wait::until("the end of the call", WAIT_TIMEOUT, || {
+        (engine.status().running == 0).then_some(())
+    });
+    assert_eq!((last_start(), offset()), (Some(20), Some(20)));
+
+    world.cluster.grant(Resource::Group(&world.group));
+    wait::until("the last commit", WAIT_TIMEOUT, || {
+        assert!(engine.ended().is_none(), "{:?}", engine.ended());
+        (offset() == Some(40) && engine.health().is_ready()).then_some(())
+    });
+    engine.stop(WAIT_TIMEOUT);
+    engine.wait().expect("a clean stop");
+    assert_eq!(*restored.lock().expect("no panic"), [0, 20]);
+    let expected = Vec::from_iter((0..=20).chain(20..40));
+    assert_eq!(*started.lock().expect("no panic"), expected);
+}
+
+#[test]
+fn lost_group_acl_replaces_the_consumer() {
+    assert_consumer_is_replaced(|builder, _| builder);
+}
+
+#[test]
+fn replaced_static_member_waits_for_its_session() {
+    assert_consumer_is_replaced(|builder, _| builder.property("group.instance.id", "only"));
+}
+
+#[test]
+fn replaced_consumer_continues_its_transactions() {
+    assert_consumer_is_replaced(|builder, world| {
+        world
+            .cluster
+            .grant(Resource::TransactionalIds(&world.group));
+        builder.commit_mode(CommitMode::Transactional(Duration::from_millis(100)))
+    });
 }
 
 /// librdkafka reports a group authorization error only once, and not in the response to the request. A command that

@@ -72,6 +72,12 @@ pub(crate) trait Cluster {
     /// As [`Cluster::assign`].
     fn rejoin(&mut self) -> Result<(), ClientError>;
 
+    /// Responds to [`SourceEvent::ConsumerFailed`]. The member joins again after a backoff.
+    ///
+    /// # Errors
+    /// If no client can be created.
+    fn replace_consumer(&mut self) -> Result<(), ClientError>;
+
     /// Returns this member's id and generation; `None` while it is not in the group.
     fn member(&self) -> Option<Membership>;
 

@@ -35,7 +35,6 @@ const NO_CONSUMER_PROTOCOL: &str = "`group.protocol=consumer` needs Kafka 4.0 or
 
 /// Fatal errors of a KIP-848 heartbeat, each with the hint to append.
 const HEARTBEAT_HINTS: &[(Rd, &str)] = &[
-    (Rd::RD_KAFKA_RESP_ERR_GROUP_ID_NOT_FOUND, NO_ONLINE_UPGRADE),
     (
         Rd::RD_KAFKA_RESP_ERR_UNSUPPORTED_VERSION,
         NO_CONSUMER_PROTOCOL,
@@ -46,12 +45,16 @@ const HEARTBEAT_HINTS: &[(Rd, &str)] = &[
     ),
 ];
 
-/// All fatal errors are reported with one code, so the cause is found by its description.
+/// Returns true if a KIP-848 heartbeat has failed with this code. All fatal errors are reported with one code, so the cause is found
+/// by its description.
+pub(super) fn is_fatal_heartbeat(text: &str, code: Rd) -> bool {
+    text.split_once("ConsumerGroupHeartbeat fatal error: ")
+        .is_some_and(|(_, cause)| cause == Failure::of_code(code as i32).text)
+}
+
 fn heartbeat_hint(text: &str) -> Option<&'static (Rd, &'static str)> {
-    let (_, cause) = text.split_once("ConsumerGroupHeartbeat fatal error: ")?;
-    HEARTBEAT_HINTS
-        .iter()
-        .find(|(code, _)| cause == Failure::of_code(*code as i32).text)
+    let mut hints = HEARTBEAT_HINTS.iter();
+    hints.find(|(code, _)| is_fatal_heartbeat(text, *code))
 }
 
 /// Appends the property to set, if one fixes the error.

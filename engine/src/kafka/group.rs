@@ -20,7 +20,7 @@ mod queries;
 mod request_limit;
 mod shared;
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 pub(super) use self::commits::list_with;
@@ -31,20 +31,20 @@ pub(crate) use self::request_limit::max_commit_lifetime;
 pub(super) use self::shared::SharedClient;
 use super::OauthToken;
 use super::errors::ClientError;
-use super::native::{Call, Client};
+use super::native::Client;
 
 /// A source's handle for commits and queries from any thread. Cheap to clone.
 ///
 /// It does not keep the native client alive: once the source is dropped, every call fails with [`ClientError::Closed`].
 #[derive(Clone)]
 pub(crate) struct GroupClient {
-    shared: Arc<SharedClient>,
+    current: Arc<RwLock<Arc<SharedClient>>>,
 }
 
 impl std::fmt::Debug for GroupClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("GroupClient")
-            .field("group", &self.shared.group_id())
+            .field("group", &self.shared().group_id())
             .finish_non_exhaustive()
     }
 }
@@ -74,13 +74,24 @@ pub(crate) enum NotSent {
 
 impl GroupClient {
     pub(super) fn new(shared: Arc<SharedClient>) -> Self {
-        Self { shared }
+        let current = Arc::new(RwLock::new(shared));
+        Self { current }
+    }
+
+    /// Returns the source's client. A request must use one from its beginning to its end.
+    pub(super) fn shared(&self) -> Arc<SharedClient> {
+        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Makes this handle and its clones use another client.
+    pub(super) fn switch_to(&self, shared: &Arc<SharedClient>) {
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(shared);
     }
 
     /// Checks that no broker seen so far is too old to fence transactions by group generation. Sends no request: by the time of
     /// an assignment the client has the coordinator's API versions.
     pub(crate) fn check_fencing(&self) -> Result<(), ClientError> {
-        match self.shared.client().supports_fencing() {
+        match self.shared().client().supports_fencing() {
             Some(false) => Err(ClientError::unsupported(
                 "exactly-once needs Kafka 2.5 or later: a broker has no TxnOffsetCommit v3, so a member that lost its partitions could still commit their outputs. Upgrade all brokers, or run without exactly-once",
             )),
@@ -88,47 +99,34 @@ impl GroupClient {
         }
     }
 
-    /// Begins a call on the native client, which keeps it from being destroyed until the call ends.
-    fn enter(&self) -> Result<(&Client, Call<'_>), ClientError> {
-        let client = self.shared.client();
-        Ok((client, client.enter().ok_or(ClientError::Closed)?))
-    }
-
-    /// Runs `act` under the group lock if this client still has its assignment and `guard` returns true.
+    /// See [`SharedClient::under_lock`].
     pub(super) fn under_lock<T>(
         &self,
         guard: impl FnOnce() -> bool,
         act: impl FnOnce(&Client) -> Result<T, NotSent>,
     ) -> Result<T, NotSent> {
-        let (client, _call) = self.enter().map_err(|_| NotSent::Closed)?;
-        let _lock = self.shared.lock_unless_leaving().ok_or(NotSent::Closed)?;
-        // In this order: the member ends its assignments before it marks a join as handled.
-        if client.joins().has_unhandled_generation() || !guard() {
-            return Err(NotSent::Guard);
-        }
-        if client.assignment_lost() {
-            return Err(NotSent::AssignmentLost);
-        }
-        act(client)
+        self.shared().under_lock(guard, act)
     }
 
     /// Returns the current membership; `None` while this client is not in the group.
     pub(crate) fn membership(&self) -> Option<Membership> {
-        let (client, _call) = self.enter().ok()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter().ok()?;
         // A closing librdkafka may never respond.
-        let _lock = self.shared.lock_unless_leaving()?;
+        let _lock = shared.lock_unless_leaving()?;
         joined(client)
     }
 
     /// Extends a query's timeout by what the brokers' latest responses have taken.
     pub(crate) fn extend_timeout(&self, timeout: Duration) -> Duration {
-        let totals = self.shared.client().response_totals();
+        let totals = self.shared().client().response_totals();
         timeout + totals.timeout_extension(Instant::now())
     }
 
     /// Returns the cluster's id, once a broker has reported it.
     pub(crate) fn cluster_id(&self) -> Option<String> {
-        let (client, _call) = self.enter().ok()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter().ok()?;
         client.cluster_id()
     }
 
@@ -143,7 +141,8 @@ impl GroupClient {
     /// # Errors
     /// When the token is not valid for OAUTHBEARER. Call [`GroupClient::set_token_failure`] then.
     pub(crate) fn set_token(&self, token: &OauthToken) -> Result<(), ClientError> {
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         client
             .set_token(
                 &token.value,
@@ -159,7 +158,8 @@ impl GroupClient {
     /// # Errors
     /// When the client is closed.
     pub(crate) fn set_token_failure(&self, reason: &str) -> Result<(), ClientError> {
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         client
             .set_token_failure(&reason.replace('\0', " "))
             .map_err(ClientError::of)
@@ -168,7 +168,7 @@ impl GroupClient {
     /// Counts the records that were received and not yet dropped.
     #[cfg(test)]
     pub(crate) fn live_records(&self) -> usize {
-        self.shared.client().live()
+        self.shared().client().live()
     }
 }
 

@@ -3,24 +3,27 @@
 //! An event is handled after the records that came before it.
 //!
 //! - `events`: what librdkafka reports, as events
+//! - `replacement`: a new client, after the old one has lost the group's ACL
 //! - `seeks`: moving positions, and resynchronizing librdkafka with them
 //! - `subscription`: subscribing, and rejoining the group
 //! - `unreadable`: batches that can't be decoded
 
 mod events;
+mod replacement;
 mod seeks;
 mod subscription;
 pub(super) mod unreadable;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 pub(crate) use self::events::SourceEvent;
 use self::events::TopicNames;
+use self::replacement::Replacements;
 use self::subscription::Subscription;
 use super::close::{self, DeferredLeave, LeaveMode, LeaveOutcome, StaticMember};
 use super::errors::ClientError;
@@ -109,14 +112,14 @@ pub(crate) struct FetchStats {
 /// Wakes [`Source::poll`] from any thread.
 #[derive(Clone)]
 pub(crate) struct Waker {
-    shared: Arc<SharedClient>,
+    group: GroupClient,
 }
 
 impl Waker {
     /// Interrupts a blocked poll. If none is blocked, the next poll that finds nothing returns immediately. Cheap, and
     /// harmless after the source is dropped.
     pub(crate) fn wake(&self) {
-        self.shared.client().wake();
+        self.group.shared().client().wake();
     }
 }
 
@@ -130,7 +133,10 @@ impl std::fmt::Debug for Waker {
 ///
 /// Dropping it never blocks: another thread leaves the group. [`Source::leave`] waits for that and returns the outcome.
 pub(crate) struct Source {
+    config: SourceConfig,
     shared: Arc<SharedClient>,
+    group: GroupClient,
+    replacements: Replacements,
     batch: Batch,
     failures: Vec<MessageFailure>,
     events: VecDeque<SourceEvent>,
@@ -143,9 +149,7 @@ pub(crate) struct Source {
     truncations: HashMap<TopicPartition, i64>,
     topics: TopicNames,
     fetched: FetchedBytes,
-    on_statistics: Option<StatisticsCallback>,
     leave_mode: LeaveMode,
-    close_timeout: Duration,
     /// True if the last rebalance used an eager protocol.
     is_eager: bool,
 }
@@ -167,8 +171,13 @@ impl Source {
         let property = |name| config.client.get(name).unwrap_or_default();
         let consumer_protocol = property("group.protocol").eq_ignore_ascii_case("consumer");
         let group_id = property("group.id").to_owned();
+        let shared = SharedClient::new(client.into_member(), group_id, consumer_protocol);
+        let group = GroupClient::new(Arc::clone(&shared));
         let source = Self {
-            shared: SharedClient::new(client.into_member(), group_id, consumer_protocol),
+            config: config.clone(),
+            shared,
+            group: group.clone(),
+            replacements: Replacements::default(),
             batch: Batch::default(),
             failures: Vec::new(),
             events: VecDeque::new(),
@@ -179,14 +188,11 @@ impl Source {
             truncations: HashMap::new(),
             topics: TopicNames::default(),
             fetched: FetchedBytes::default(),
-            on_statistics: config.on_statistics.clone(),
             leave_mode: LeaveMode::Leave(StaticMember::Stays, None),
-            close_timeout: config.close_timeout,
             is_eager: true,
         };
-        let group = GroupClient::new(Arc::clone(&source.shared));
         let waker = Waker {
-            shared: Arc::clone(&source.shared),
+            group: group.clone(),
         };
         Ok((source, group, waker))
     }
@@ -221,6 +227,12 @@ impl Source {
         }
         self.queue_callback_events();
         self.poll_rejoin();
+        if self.shared.has_consumer_protocol()
+            && self.replacements.awaits_join()
+            && self.is_in_group()
+        {
+            self.replacements.record_join();
+        }
     }
 
     fn report_truncation(&mut self, tp: TopicPartition, offset: i64) {
@@ -239,7 +251,10 @@ impl Source {
                 .joins()
                 .mark_handled(self.joins_reported);
         }
-        self.events.pop_front()
+        Some(match self.events.pop_front()? {
+            SourceEvent::Error(error) => self.replacements.classify(error, Instant::now()),
+            event => event,
+        })
     }
 
     /// Responds to [`SourceEvent::Assign`] with each partition's start offset.
@@ -426,7 +441,7 @@ impl Drop for Source {
         close::start(
             Arc::clone(&self.shared),
             std::mem::take(&mut self.rebalance),
-            self.close_timeout,
+            self.config.close_timeout,
             std::mem::take(&mut self.leave_mode),
         );
     }

@@ -220,6 +220,7 @@ impl<C: Cluster> Member<C> {
                 SourceEvent::PartitionError { tp, error } => {
                     self.on_client_error(error, Some(&tp), now);
                 }
+                SourceEvent::ConsumerFailed(error) => self.replace_consumer(error, now),
                 SourceEvent::Error(error) => self.on_client_error(error, None, now),
             }
         }

@@ -79,9 +79,13 @@ impl<C: Cluster> Member<C> {
     /// Drops the partitions that a rejoin has released to the group. After a completed revoke there are none.
     pub(super) fn on_rejoined(&mut self, now: Timestamp) {
         self.abort_revoke(now);
-        if !self.cluster.is_eager() {
-            return;
+        if self.cluster.is_eager() {
+            self.drop_all_partitions(now);
         }
+    }
+
+    /// Treats all partitions as lost, also those that wait for their start offsets.
+    pub(super) fn drop_all_partitions(&mut self, now: Timestamp) {
         let mut released = self.partitions.cancel_restores();
         released.extend(without_slots(&self.cx.slots.assigned_partitions()));
         if !released.is_empty() {

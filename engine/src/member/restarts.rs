@@ -1,12 +1,14 @@
-//! Ends assignments without a rebalance: after a recreated topic, a truncated log, another client's commit or a change of cluster.
+//! Ends assignments without a rebalance: after a recreated topic, a truncated log, another client's commit, a failed consumer or a
+//! change of cluster.
 
 use keyway_core::Timestamp;
 
 use super::Member;
 use super::slots::without_slots;
+use crate::api::errors::stop::StopReason;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::commits::KeepAliveJob;
-use crate::kafka::TopicPartition;
+use crate::kafka::{ClientError, TopicPartition};
 
 impl<C: Cluster> Member<C> {
     /// Ends assignments and begins them again from the committed offsets, without a rebalance. Records that are complete
@@ -84,6 +86,16 @@ impl<C: Cluster> Member<C> {
         if !is_clean {
             self.restart_remaining(now);
         }
+    }
+
+    /// Drops all partitions, which the group gives to others once the session has expired, and joins with a new consumer.
+    pub(super) fn replace_consumer(&mut self, error: ClientError, now: Timestamp) {
+        self.abort_revoke(now);
+        self.drop_all_partitions(now);
+        self.membership.await_assignment();
+        self.on_client_error(error, None, now);
+        let result = self.cluster.replace_consumer();
+        self.stop_on_error(result.map_err(StopReason::Client), now);
     }
 
     /// Drops all partitions and stops the member if its client has reached another cluster. Call it between receiving

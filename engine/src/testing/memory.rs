@@ -330,6 +330,10 @@ impl Cluster for MemoryCluster {
         Ok(())
     }
 
+    fn replace_consumer(&mut self) -> Result<(), ClientError> {
+        self.rejoin()
+    }
+
     fn member(&self) -> Option<Membership> {
         Some(Membership {
             id: self.log.member_ids().next()?,

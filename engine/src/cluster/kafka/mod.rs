@@ -359,6 +359,10 @@ impl Cluster for KafkaCluster {
         self.source.rejoin()
     }
 
+    fn replace_consumer(&mut self) -> Result<(), ClientError> {
+        self.source.replace_client()
+    }
+
     fn member(&self) -> Option<Membership> {
         self.group.membership()
     }

@@ -82,7 +82,8 @@ impl GroupClient {
         // Check for older in-flight commits before sending. If an older response arrived only afterwards, the order in
         // which the two commits were stored would be unknown.
         let has_older = self.has_matching_commit_in_doubt(|_| true);
-        let submitted = self.under_lock(guard, |client| match joined(client) {
+        let shared = self.shared();
+        let submitted = shared.under_lock(guard, |client| match joined(client) {
             None => Err(NotSent::NotAMember),
             Some(_) => client
                 .submit_commit(list)
@@ -94,7 +95,7 @@ impl GroupClient {
         };
         let Some(reply) = submitted.wait(timeout) else {
             let partitions = partitions.cloned().collect();
-            self.shared.in_doubt.add(submitted, partitions);
+            shared.in_doubt.add(submitted, partitions);
             return CommitResponse::TimedOut(None);
         };
         if CommitCode::is_in_doubt(reply.code) {
@@ -117,8 +118,10 @@ impl GroupClient {
     }
 
     fn has_matching_commit_in_doubt(&self, is_wanted: impl Fn(&TopicPartition) -> bool) -> bool {
-        self.enter()
-            .is_ok_and(|_call| self.shared.in_doubt.any_matching(is_wanted))
+        let shared = self.shared();
+        shared
+            .enter()
+            .is_ok_and(|_call| shared.in_doubt.any_matching(is_wanted))
     }
 
     /// Reads the committed offsets back to find out which partitions were stored.

@@ -54,7 +54,8 @@ impl GroupClient {
         if partitions.is_empty() {
             return Ok(Vec::new());
         }
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         let mut list = list_of(partitions)?;
         client
             .committed(&mut list, timeout)
@@ -147,7 +148,8 @@ impl GroupClient {
         if partitions.is_empty() {
             return Ok(Vec::new());
         }
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         let mut list = PartitionList::with_capacity(partitions.len());
         for tp in partitions {
             list.push(&tp.topic, tp.partition, spec.as_offset(), None, &[])
@@ -180,7 +182,8 @@ impl GroupClient {
     /// # Errors
     /// When no broker responds in time.
     pub(crate) fn topics(&self, timeout: Duration) -> Result<Vec<String>, ClientError> {
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         let topics = client.topics(timeout).map_err(ClientError::of)?;
         Ok(topics.into_iter().map(|(topic, _)| topic).collect())
     }
@@ -191,7 +194,8 @@ impl GroupClient {
     /// # Errors
     /// When no broker responds in time.
     pub(crate) fn partitions(&self, timeout: Duration) -> Result<Vec<TopicPartition>, ClientError> {
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         let topics = client.topics(timeout).map_err(ClientError::of)?;
         let of_topic = |(topic, partitions): (String, Vec<i32>)| {
             let topic: Arc<str> = topic.into();
@@ -306,7 +310,8 @@ impl GroupClient {
         topics: &[&str],
         timeout: Duration,
     ) -> Result<Vec<(String, Option<Rights>)>, ClientError> {
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         let described = client.rights_of_topics(topics, timeout);
         let described = described.map_err(ClientError::of)?.into_iter();
         Ok(described
@@ -319,7 +324,8 @@ impl GroupClient {
     /// # Errors
     /// When no broker responds in time.
     pub(crate) fn auto_create(&self, topic: &str, timeout: Duration) -> Result<(), ClientError> {
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         client
             .partition_count(topic, timeout)
             .map(drop)
@@ -329,7 +335,8 @@ impl GroupClient {
     /// Directs requests that any broker can serve to a connected one, instead of the controller. Does nothing once it has
     /// succeeded. `topic` is one that this client reads.
     pub(crate) fn prefer_connected_broker(&self, topic: &str) {
-        if let Ok((client, _call)) = self.enter() {
+        let shared = self.shared();
+        if let Ok((client, _call)) = shared.enter() {
             client.prefer_connected_broker(topic);
         }
     }
@@ -349,7 +356,8 @@ impl GroupClient {
     }
 
     fn cross_check(&self, topic: &str, waits: bool) {
-        let Ok((client, _call)) = self.enter() else {
+        let shared = self.shared();
+        let Ok((client, _call)) = shared.enter() else {
             return;
         };
         if let Err(failure) = client.cross_check_metadata(topic, waits) {
@@ -396,7 +404,8 @@ impl GroupClient {
         timeout: Duration,
         read: fn(NativeTopic) -> T,
     ) -> Result<PerTopic<T>, ClientError> {
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         // librdkafka rejects a request that names a topic twice.
         let names = BTreeSet::from_iter(topics.iter().map(|topic| &**topic));
         let described = client.describe_topics(&Vec::from_iter(names), timeout);
@@ -420,7 +429,8 @@ impl GroupClient {
         topic: &str,
         timeout: Duration,
     ) -> Result<HashMap<String, String>, ClientError> {
-        let (client, _call) = self.enter()?;
+        let shared = self.shared();
+        let (client, _call) = shared.enter()?;
         client
             .topic_settings(topic, timeout)
             .map_err(ClientError::of)

@@ -100,7 +100,8 @@ impl RequestLimit {
 impl GroupClient {
     /// Returns how many leading offsets fit in one request: at least one.
     pub(crate) fn count_fitting(&self, offsets: &[CommitOffset<'_>]) -> usize {
-        let limit = &self.shared.request_limit;
+        let shared = self.shared();
+        let limit = &shared.request_limit;
         limit.count_fitting(offsets.iter().map(|offset| self.stored_bytes(offset)))
     }
 
@@ -111,21 +112,21 @@ impl GroupClient {
 
     fn stored_bytes(&self, offset: &CommitOffset<'_>) -> usize {
         PARTITION_OVERHEAD_BYTES
-            + self.shared.group_id().len()
+            + self.shared().group_id().len()
             + offset.tp.topic.len()
             + offset.metadata.len()
     }
 
     /// Records that a request was stored.
     pub(crate) fn record_accepted(&self) {
-        self.shared.request_limit.accepted();
+        self.shared().request_limit.accepted();
     }
 
     /// Adjusts the limit after all partitions of a request were rejected with this code. Returns true if size may be
     /// the cause, in which case resend the offsets in smaller requests.
     pub(crate) fn is_too_large(&self, request: &[CommitOffset<'_>], code: &ErrorCode) -> bool {
         let may_be_too_large = self.may_be_too_large(request, code);
-        self.shared
+        self.shared()
             .request_limit
             .rejected(may_be_too_large.then(|| self.request_bytes(request)));
         may_be_too_large

@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::NotSent;
 use super::request_limit::RequestLimit;
-use crate::kafka::TopicPartition;
 use crate::kafka::close::Closing;
-use crate::kafka::native::{Client, PendingCommit};
+use crate::kafka::native::{Call, Client, PendingCommit};
+use crate::kafka::{ClientError, TopicPartition};
 
 /// The native client that a source, its group clients and its closer share.
 pub(in crate::kafka) struct SharedClient {
@@ -74,6 +75,32 @@ impl SharedClient {
         let is_leaving = || self.is_leaving.load(Ordering::SeqCst);
         let lock = (!is_leaving()).then(|| self.lock());
         lock.filter(|_| !is_leaving())
+    }
+
+    /// Begins a call on the native client, which keeps it from being destroyed until the call ends.
+    pub(super) fn enter(&self) -> Result<(&Client, Call<'_>), ClientError> {
+        Ok((
+            &self.client,
+            self.client.enter().ok_or(ClientError::Closed)?,
+        ))
+    }
+
+    /// Runs `act` under the group lock if this client still has its assignment and `guard` returns true.
+    pub(super) fn under_lock<T>(
+        &self,
+        guard: impl FnOnce() -> bool,
+        act: impl FnOnce(&Client) -> Result<T, NotSent>,
+    ) -> Result<T, NotSent> {
+        let (client, _call) = self.enter().map_err(|_| NotSent::Closed)?;
+        let _lock = self.lock_unless_leaving().ok_or(NotSent::Closed)?;
+        // In this order: the member ends its assignments before it marks a join as handled.
+        if client.joins().has_unhandled_generation() || !guard() {
+            return Err(NotSent::Guard);
+        }
+        if client.assignment_lost() {
+            return Err(NotSent::AssignmentLost);
+        }
+        act(client)
     }
 
     /// Drops the reply queues of timed-out commits, which must not outlive the client.

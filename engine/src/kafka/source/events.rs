@@ -39,6 +39,9 @@ pub(crate) enum SourceEvent {
     },
     /// librdkafka needs a token: [`GroupClient::set_token`](crate::kafka::GroupClient::set_token).
     TokenRefresh,
+    /// The client is unusable, for a reason that may pass. Its partitions are lost: end their assignments, and then respond with
+    /// [`Source::replace_client`].
+    ConsumerFailed(ClientError),
     /// A client-level error. After a [`ClientError::Fatal`] the source is unusable.
     Error(ClientError),
 }
@@ -162,7 +165,7 @@ impl Source {
             CallbackEvent::TokenRefresh => SourceEvent::TokenRefresh,
             CallbackEvent::Statistics(json) => {
                 self.fetched.report(&json);
-                if let Some(report) = &self.on_statistics {
+                if let Some(report) = &self.config.on_statistics {
                     guarded(|| report(&String::from_utf8_lossy(&json)));
                 }
                 return None;

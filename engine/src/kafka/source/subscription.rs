@@ -1,6 +1,8 @@
 //! Subscribing, and rejoining the group. librdkafka has no call for a rejoin, so that takes three steps: unsubscribe,
 //! finish the revoke, and subscribe.
 
+use std::time::Instant;
+
 use super::{Source, SourceEvent};
 use crate::kafka::ClientError;
 use crate::kafka::group::joined;
@@ -10,6 +12,13 @@ pub(super) struct Subscription {
     topics: Vec<String>,
     /// True from the start of a rejoin until the client has left the group.
     is_suspended: bool,
+    not_before: Option<Instant>,
+}
+
+impl Subscription {
+    pub(super) fn suspend_until(&mut self, at: Instant) {
+        (self.is_suspended, self.not_before) = (true, Some(at));
+    }
 }
 
 impl Source {
@@ -55,8 +64,13 @@ impl Source {
 
     /// Subscribes again once the client has left the group. librdkafka does that without a coordinator too.
     pub(super) fn poll_rejoin(&mut self) {
-        if !self.subscription.is_suspended || self.rebalance.is_outstanding() || self.is_in_group()
-        {
+        let Subscription {
+            is_suspended,
+            not_before,
+            ..
+        } = self.subscription;
+        let is_due = is_suspended && not_before.is_none_or(|at| at <= Instant::now());
+        if !is_due || self.rebalance.is_outstanding() || self.is_in_group() {
             return;
         }
         self.subscription.is_suspended = false;
@@ -65,7 +79,7 @@ impl Source {
         }
     }
 
-    fn is_in_group(&self) -> bool {
+    pub(super) fn is_in_group(&self) -> bool {
         // Under the consumer protocol a client outside the group has an id, and the epoch 0.
         joined(self.shared.client()).is_some_and(|member| member.generation > 0)
     }
