@@ -104,6 +104,8 @@ struct State<P> {
     /// The number of queued records at which the core should refill the queue.
     low_watermark: usize,
     signal: Signal,
+    /// True if one of the results is a failure.
+    has_failure: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,6 +130,7 @@ impl<P> Default for ReadyQueue<P> {
             calls: Vec::new(),
             low_watermark: 0,
             signal: Signal::NotNeeded,
+            has_failure: false,
         });
         Self { state }
     }
@@ -205,9 +208,14 @@ impl<P> ReadyQueue<P> {
         calls: &mut Vec<(PartitionSlot, Duration)>,
     ) {
         let mut state = self.lock();
-        state.signal = Signal::NotNeeded;
+        (state.signal, state.has_failure) = (Signal::NotNeeded, false);
         std::mem::swap(&mut state.results, results);
         std::mem::swap(&mut state.calls, calls);
+    }
+
+    /// Returns true if a stored result is a failure, whose retry the member has to schedule.
+    pub fn has_failure(&self) -> bool {
+        self.lock().has_failure
     }
 
     /// Calls `visit` for up to `max` records of runs that are not in a call: they have a result, or wait for a worker.
@@ -285,6 +293,10 @@ impl<P> State<P> {
             return;
         }
         if has_failed {
+            // A member may sleep through the signal of a success, so the first failure gets one of its own.
+            if !std::mem::replace(&mut self.has_failure, true) {
+                self.signal = Signal::NotNeeded;
+            }
             // The circuit breaker may open, so the core sees this failure before another call takes its place.
             return self.exit(worker);
         }

@@ -74,8 +74,12 @@ impl<C: Cluster> Member<C> {
         if self.core.is_full() || self.records.early().is_full(&self.core) {
             return self.wait_for_capacity(timeout, batch);
         }
-        let may_sleep = (!self.needs_reports() || self.handlers.reports().may_sleep())
-            && self.inbox.may_sleep();
+        let has_no_report = if self.needs_reports() {
+            self.handlers.reports().may_sleep()
+        } else {
+            self.handlers.reports().may_sleep_until_failure()
+        };
+        let may_sleep = has_no_report && self.inbox.may_sleep();
         let timeout = if may_sleep { timeout } else { Duration::ZERO };
         let max = MAX_POLL_RECORDS.min(self.core.max_records_to_fetch());
         self.cluster.poll(max, timeout, batch);
@@ -100,7 +104,7 @@ impl<C: Cluster> Member<C> {
         }
     }
 
-    /// Returns true if the loop may have to react to a worker's report. Only then does a report wake it.
+    /// Returns true if the loop may have to react to a worker's report. Otherwise only a failure wakes it.
     fn needs_reports(&self) -> bool {
         let (buffered, running) = self.core.load();
         buffered > running

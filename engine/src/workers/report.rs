@@ -9,6 +9,7 @@
 //! when it receives that signal.
 
 use std::cell::RefCell;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -37,12 +38,17 @@ pub(crate) fn reports(wake: Arc<Wake>) -> (ReportSender, Reports) {
     let (reports, incoming) = crossbeam_channel::unbounded();
     let (recycle, recycled) = crossbeam_channel::bounded(MAX_RECYCLED_VECTORS);
     let (recycle_timings, recycled_timings) = crossbeam_channel::bounded(MAX_RECYCLED_VECTORS);
+    let failures = Arc::new(FailureSignal {
+        is_set: AtomicBool::new(false),
+        wake: wake.sibling(),
+    });
     (
         ReportSender {
             reports,
             recycled: recycled.clone(),
             recycled_timings: recycled_timings.clone(),
             wake: Arc::clone(&wake),
+            failures: Arc::clone(&failures),
         },
         Reports {
             incoming,
@@ -52,8 +58,16 @@ pub(crate) fn reports(wake: Arc<Wake>) -> (ReportSender, Reports) {
             recycled_timings,
             calls: RefCell::default(),
             wake,
+            failures,
         },
     )
+}
+
+/// Wakes a member that sleeps through successes. A failure's retry may be due before it would wake by itself.
+#[derive(Debug)]
+struct FailureSignal {
+    is_set: AtomicBool,
+    wake: Wake,
 }
 
 /// The results that a worker sends in one message.
@@ -82,6 +96,7 @@ pub(crate) struct ReportSender {
     recycled_timings: Receiver<Vec<Timing>>,
     recycled: Receiver<Vec<TaskResult<Message>>>,
     wake: Arc<Wake>,
+    failures: Arc<FailureSignal>,
 }
 
 impl ReportSender {
@@ -91,9 +106,21 @@ impl ReportSender {
     }
 
     fn send(&self, envelope: Envelope) {
+        let has_failure = match &envelope {
+            Envelope::Results(results) => {
+                let mut finished = results.report.finished.iter();
+                finished.any(|result| matches!(result.verdict, Verdict::Failed { .. }))
+            }
+            Envelope::Signal(_, queue) => queue.has_failure(),
+        };
         // If the receiver is gone, the engine has stopped. The partition's next owner reprocesses uncommitted records.
         if self.reports.send(envelope).is_ok() {
             self.wake.wake();
+        }
+        if has_failure {
+            // Relaxed: the fences of `Wake` order it.
+            self.failures.is_set.store(true, Ordering::Relaxed);
+            self.failures.wake.wake();
         }
     }
 }
@@ -109,6 +136,7 @@ pub(crate) struct Reports {
     /// A buffer for the call durations from a ready queue.
     calls: RefCell<Vec<(PartitionSlot, Duration)>>,
     wake: Arc<Wake>,
+    failures: Arc<FailureSignal>,
 }
 
 impl Reports {
@@ -196,9 +224,16 @@ impl Reports {
         self.incoming.is_empty()
     }
 
+    /// Like [`Reports::may_sleep`], for a loop that only a failure has to wake.
+    pub(crate) fn may_sleep_until_failure(&self) -> bool {
+        self.failures.wake.prepare_to_sleep();
+        !self.failures.is_set.swap(false, Ordering::Relaxed)
+    }
+
     /// Announces that the member loop is awake and needs no wake-up.
     pub(crate) fn mark_awake(&self) {
         self.wake.finish_sleep();
+        self.failures.wake.finish_sleep();
     }
 }
 
@@ -421,6 +456,25 @@ mod tests {
 
     fn buffer(fixture: &Fixture) -> ReportBuffer {
         ReportBuffer::new(RouteId(0), Some(WorkerIndex(2)), fixture.sender.clone())
+    }
+
+    #[test]
+    fn only_a_failure_wakes_a_quiet_member() {
+        let (fixture, (woken, wake_ups)) = (Fixture::new(), crossbeam_channel::unbounded());
+        let hook = move || woken.send(()).expect("a receiver");
+        let (sender, reports) = reports(Arc::new(Wake::new(hook)));
+        let mut buffer = ReportBuffer::new(RouteId(0), Some(WorkerIndex(0)), sender);
+        let Task { at, payload } = fixture.task(1, 0);
+        assert!(reports.may_sleep_until_failure());
+        for (result, expected) in [
+            (TaskResult::new(at, Verdict::Done), 0),
+            (failed_result(at, payload), 1),
+        ] {
+            buffer.push(result);
+            buffer.send();
+            assert_eq!(wake_ups.len(), expected);
+        }
+        assert!(!reports.may_sleep_until_failure());
     }
 
     #[test]

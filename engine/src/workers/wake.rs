@@ -16,6 +16,7 @@
 //! that clears it wakes the thread.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 /// A flag that is set while the thread is asleep or about to sleep.
@@ -53,7 +54,7 @@ impl SleepFlag {
 /// Wakes the member's thread from any other thread.
 pub(crate) struct Wake {
     flag: SleepFlag,
-    hook: Box<dyn Fn() + Send + Sync>,
+    hook: Arc<dyn Fn() + Send + Sync>,
 }
 
 impl Wake {
@@ -62,7 +63,15 @@ impl Wake {
     pub(crate) fn new(hook: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             flag: SleepFlag::default(),
-            hook: Box::new(hook),
+            hook: Arc::new(hook),
+        }
+    }
+
+    /// Returns a waker of the same thread for other events, with a flag of its own.
+    pub(crate) fn sibling(&self) -> Self {
+        Self {
+            flag: SleepFlag::default(),
+            hook: Arc::clone(&self.hook),
         }
     }
 
@@ -94,7 +103,6 @@ impl fmt::Debug for Wake {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::mpsc;
     use std::time::Duration;
 
