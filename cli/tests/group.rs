@@ -34,7 +34,7 @@ fn invalid_options_exit_with_2() {
             "bad_config",
         ),
         (
-            "group scrub --brokers ADDRESS --group g -X isolation.level=read_uncommitted",
+            "group scrub --brokers ADDRESS --group g -X offset.store.method=file",
             "bad_config",
         ),
     ] {

@@ -256,7 +256,7 @@ fn invalid_options_exit_with_2() {
         "run --brokers mock --rate 0.5/s",
         "run --brokers mock --causal-scope partition",
         "run --brokers mock --causal --causal-scope partition -X partition.assignment.strategy=roundrobin",
-        "run --brokers mock -X isolation.level=read_uncommitted",
+        "run --brokers mock -X offset.store.method=file",
         "run --brokers mock -X no.such.property=1",
         "run --brokers mock --output o -X retries=0",
         "run --brokers mock -X nonsense",

@@ -23,6 +23,7 @@ mod conflicts;
 mod route_plans;
 mod validate;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +89,7 @@ impl Keyway {
     pub fn builder(client: ClientConfig) -> Builder {
         Builder {
             client,
-            auto_commit_error: None,
+            property_errors: BTreeMap::new(),
             topics: Vec::new(),
             route: None,
             topic_routes: Vec::new(),
@@ -181,8 +182,8 @@ impl Keyway {
 #[must_use]
 pub struct Builder {
     pub(super) client: ClientConfig,
-    /// The error to report if `enable.auto.commit` was enabled through the builder.
-    auto_commit_error: Option<ConfigError>,
+    /// The errors of properties that only the builder rejects, by name.
+    property_errors: BTreeMap<String, ConfigError>,
     topics: Vec<String>,
     route: Option<Route>,
     topic_routes: Vec<(String, Route)>,

@@ -6,6 +6,7 @@
 //! - `certificates`: reads PEM files
 //! - `checksums`: the default of `check.crcs`
 //! - `clients`: the consumer and producer configurations
+//! - `durations`: those that would overflow in librdkafka
 //! - `variables`: unexpanded placeholders
 
 mod brokers;
@@ -13,6 +14,7 @@ pub mod certificates;
 mod checksums;
 mod clients;
 pub(super) mod diagnose;
+mod durations;
 mod rules;
 mod validate;
 mod variables;
@@ -194,8 +196,8 @@ pub(crate) struct Prepared {
     pub(crate) start: Option<OffsetResetPolicy>,
     /// A notice for each property that has no effect or was renamed.
     pub(crate) unused: Vec<String>,
-    /// The [overriding properties](TOPIC_OVERRIDES) that were removed, without their prefix.
-    pub(crate) overrides: Vec<&'static str>,
+    /// True if the application has asked for `read_uncommitted`.
+    is_isolation_overridden: bool,
 }
 
 impl Prepared {
@@ -219,10 +221,10 @@ impl Prepared {
 
     /// Logs the properties that have no effect or are used under another name.
     pub(crate) fn announce(&self) {
-        for property in &self.overrides {
+        if self.is_isolation_overridden {
             tracing::warn!(
                 runbook = runbook::SETTINGS,
-                "`topic.{property}` is ignored, since it would replace a value that Keyway depends on: write `{property}`"
+                "`isolation.level` is ignored: Keyway reads only committed records and offsets"
             );
         }
         if !self.unused.is_empty() {
@@ -269,16 +271,6 @@ fn missing(config: &ClientConfig, property: &'static str, reason: &'static str) 
 /// Properties that are accepted but not passed to librdkafka.
 const NOT_FORWARDED: [&str; 3] = ["auto.commit.enable", "log.queue", "max.poll.records"];
 
-/// The topic properties that the engine sets or excludes. librdkafka also takes each with the prefix `topic.`, and whichever
-/// spelling is set last wins.
-const TOPIC_OVERRIDES: [&str; 5] = [
-    "acks",
-    "auto.commit.enable",
-    "auto.offset.reset",
-    "enable.auto.commit",
-    "request.required.acks",
-];
-
 /// The alias of `bootstrap.servers`. [`check_brokers`] joins the two lists, so they may differ.
 const BROKER_LIST_ALIAS: &str = "metadata.broker.list";
 
@@ -292,18 +284,12 @@ pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepa
     for property in NOT_FORWARDED {
         client.remove(property);
     }
-    let mut overrides = Vec::new();
-    for property in TOPIC_OVERRIDES {
-        let prefixed = format!("topic.{property}");
-        if client.get(&prefixed).is_some() {
-            client.remove(&prefixed);
-            overrides.push(property);
-        }
-    }
+    unused.extend(durations::cap_durations(&mut client));
     for (property, value) in [
         ("enable.auto.commit", "false"),
         ("enable.auto.offset.store", "false"),
         ("enable.partition.eof", "true"),
+        ("isolation.level", "read_committed"),
         // The engine decides where to start. librdkafka would jump to the start or the end of the log by itself.
         ("auto.offset.reset", "error"),
     ] {
@@ -334,7 +320,7 @@ pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepa
         client,
         start,
         unused,
-        overrides,
+        is_isolation_overridden: rules::reads_uncommitted(config),
     })
 }
 

@@ -41,13 +41,14 @@ impl Builder {
     /// Sets a librdkafka property, such as `session.timeout.ms`. [`Builder::build`] rejects those that would break the
     /// engine.
     ///
-    /// `enable.auto.commit=true` is rejected here, since the engine commits. In the
-    /// [`ClientConfig`](crate::ClientConfig) given to [`Keyway::builder`](crate::Keyway::builder) it is accepted and
-    /// has no effect, since a configuration shared with other consumers often has it.
+    /// `enable.auto.commit=true` and `isolation.level=read_uncommitted` are rejected here. In the
+    /// [`ClientConfig`](crate::ClientConfig) given to [`Keyway::builder`](crate::Keyway::builder) they are accepted and
+    /// have no effect, since a configuration shared with other consumers often has them.
     pub fn property(mut self, name: &str, value: &str) -> Self {
-        if matches!(name, "enable.auto.commit" | "auto.commit.enable") {
-            self.auto_commit_error = check_builder_property(name, value).err();
-        }
+        match check_builder_property(name, value) {
+            Ok(()) => self.property_errors.remove(name),
+            Err(error) => self.property_errors.insert(name.to_owned(), error),
+        };
         self.client.set(name, value);
         self
     }

@@ -127,7 +127,7 @@ impl Builder {
             is_causal: self.causal.is_some(),
             is_delayed: routes.iter().all(|route| !route.overload.delay.is_zero()),
         };
-        checked_properties(&self.client, self.auto_commit_error)?;
+        checked_properties(&self.client, self.property_errors.into_values().next())?;
         let mut client = prepare(&self.client, fetch_sizing.default_prefetch())?;
         let start = match (self.start, client.start) {
             // In ListOffsets, negative timestamps are special values, such as -1 for the log end offset.

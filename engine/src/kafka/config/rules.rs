@@ -49,14 +49,26 @@ const RULES: &[Rule] = &[
     },
     Rule {
         property: "isolation.level",
-        allowed: &["read_committed"],
-        reason: "librdkafka would then read committed offsets that an open transaction is about to change",
+        allowed: &["read_committed", "read_uncommitted"],
+        reason: "it is `read_committed` or `read_uncommitted`",
         instead: "Leave it out",
     },
 ];
 
-/// Properties that enable librdkafka's auto-commit. See [`check_builder_property`].
-const AUTO_COMMIT_PROPERTIES: &[&str] = &["enable.auto.commit", "auto.commit.enable"];
+const AUTO_COMMITS: &str =
+    "librdkafka would commit offsets of records that no handler has finished, without the hole map";
+
+/// The properties that [`check_builder_property`] rejects, each with its value, the reason, and what to do instead.
+const OVERRIDDEN: [[&str; 4]; 3] = [
+    ["enable.auto.commit", "true", AUTO_COMMITS, ENGINE_COMMITS],
+    ["auto.commit.enable", "true", AUTO_COMMITS, ENGINE_COMMITS],
+    [
+        "isolation.level",
+        "read_uncommitted",
+        "librdkafka would then read committed offsets that an open transaction is about to change",
+        "Leave it out",
+    ],
+];
 
 /// Returns an error for each property that breaks its rule.
 pub(super) fn rejected(config: &ClientConfig) -> impl Iterator<Item = ConfigError> {
@@ -77,24 +89,29 @@ pub(super) fn rejected(config: &ClientConfig) -> impl Iterator<Item = ConfigErro
 
 /// Checks a property that was set on the builder itself.
 ///
-/// Existing client configurations often have `enable.auto.commit=true` out of habit, and Keyway commits anyway. Set on
-/// the builder, it explicitly requests librdkafka's auto-commit, which is not supported.
+/// Existing client configurations often spell out Java's defaults, which Keyway overrides. On the builder, such a value is an
+/// explicit request for what is not supported.
 ///
 /// # Errors
-/// When the property enables auto-commit.
-pub(crate) fn check_builder_property(property: &str, value: &str) -> Result<(), ConfigError> {
-    let auto_commit = AUTO_COMMIT_PROPERTIES
-        .iter()
-        .find(|name| **name == property);
-    match auto_commit {
-        Some(&property) if is_same_value("true", value) => Err(ConfigError::Refused {
+/// When the property enables auto-commit, or uncommitted reads.
+pub(crate) fn check_builder_property(name: &str, value: &str) -> Result<(), ConfigError> {
+    let name = name.strip_prefix("topic.").unwrap_or(name);
+    let is_given =
+        |[property, rejected, ..]: &[&str; 4]| *property == name && is_same_value(rejected, value);
+    match OVERRIDDEN.into_iter().find(is_given) {
+        Some([property, _, reason, instead]) => Err(ConfigError::Refused {
             property,
             value: safe_value(value),
-            reason: "librdkafka would commit offsets of records that no handler has finished, without the hole map",
-            instead: ENGINE_COMMITS,
+            reason,
+            instead,
         }),
-        _ => Ok(()),
+        None => Ok(()),
     }
+}
+
+pub(super) fn reads_uncommitted(config: &ClientConfig) -> bool {
+    let level = config.get("isolation.level");
+    level.is_some_and(|level| is_same_value("read_uncommitted", level))
 }
 
 /// A property without effect, the values that agree with what the engine does anyway, and what to use instead.
@@ -126,6 +143,11 @@ const IGNORED_PROPERTIES: &[IgnoredProperty] = &[
         &[],
         "records are not polled in batches: `concurrency` sets how many run at once, `partition_buffer` how many \
          are buffered",
+    ),
+    (
+        "isolation.level",
+        &["read_committed"],
+        "Keyway reads only committed records and offsets",
     ),
     (
         "log.queue",

@@ -13,6 +13,12 @@ use super::{
 /// beyond the limit only the first error is reported.
 const MAX_INTERNED: usize = 256;
 
+/// The max number of properties. librdkafka and Java's client have fewer than 500 together.
+const MAX_PROPERTIES: usize = 1_000;
+
+/// The max length of a string in Kafka's protocol.
+const MAX_GROUP_BYTES: usize = i16::MAX as usize;
+
 /// Validates the properties, and returns them under librdkafka's names, with a notice for each renamed one. `known` is
 /// an error found earlier.
 ///
@@ -23,6 +29,13 @@ pub(crate) fn checked_properties(
     given: &ClientConfig,
     known: Option<ConfigError>,
 ) -> Result<(ClientConfig, Vec<String>), ConfigError> {
+    let count = given.config_map().len();
+    if count > MAX_PROPERTIES {
+        let fault = format!(
+            "there are {count} client properties, and the limit is {MAX_PROPERTIES}: pass only those of the Kafka client"
+        );
+        return Err(ConfigError::Unknown { fault });
+    }
     let mut errors = Vec::from_iter(known);
     let mut given = given.clone();
     let (config, translated) = loop {
@@ -43,6 +56,17 @@ pub(crate) fn checked_properties(
         if config.get(property).is_some_and(has_variable) {
             errors.push(ConfigError::Variable { property });
         }
+    }
+    if config
+        .get("group.id")
+        .is_some_and(|it| it.len() > MAX_GROUP_BYTES)
+    {
+        errors.push(ConfigError::Refused {
+            property: "group.id",
+            value: String::new(),
+            reason: "Kafka's protocol allows at most 32,767 bytes",
+            instead: "Use a shorter name",
+        });
     }
     errors.extend(reset_policy(&config).err());
     if errors.is_empty() {

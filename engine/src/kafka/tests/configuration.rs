@@ -20,7 +20,7 @@ fn prepared(config: &ClientConfig) -> Result<Prepared, ConfigError> {
 fn unsafe_properties_are_rejected() {
     for (property, value) in [
         ("offset.store.method", "file"),
-        ("isolation.level", "read_uncommitted"),
+        ("offset.store.method", "none"),
     ] {
         match prepared(&config_with(&[(property, value)])) {
             Err(ConfigError::Refused {
@@ -100,10 +100,10 @@ fn error_quotes_only_known_keywords() {
         assert!(!message.contains("hunter2"), "{message}");
         assert!(message.contains(property), "{message}");
     }
-    let uncommitted = config_with(&[("isolation.level", "read_uncommitted")]);
-    let error = prepared(&uncommitted).expect_err("rejected").to_string();
+    let in_file = config_with(&[("offset.store.method", "file")]);
+    let error = prepared(&in_file).expect_err("rejected").to_string();
     assert!(
-        error.starts_with("`isolation.level` = `read_uncommitted` can't be used"),
+        error.starts_with("`offset.store.method` = `file` can't be used"),
         "{error}"
     );
 }
@@ -183,27 +183,54 @@ fn invalid_reset_duration_is_rejected() {
 }
 
 #[test]
-fn topic_prefix_overrides_no_forced_property() {
-    for (property, value, is_forwarded) in [
-        ("auto.offset.reset", "latest", false),
-        ("auto.commit.enable", "true", false),
-        ("enable.auto.commit", "true", false),
-        ("acks", "0", false),
-        ("request.required.acks", "1", false),
-        ("compression.codec", "gzip", true),
-        ("metadata.refresh.interval.ms", "1000", true),
+fn topic_prefix_is_stripped() {
+    for (property, value, expected) in [
+        ("auto.offset.reset", "latest", Some("error")),
+        ("auto.commit.enable", "true", None),
+        ("enable.auto.commit", "true", Some("false")),
+        ("partitioner", "fnv1a", Some("fnv1a")),
+        ("message.timeout.ms", "9000", Some("9000")),
     ] {
         let prefixed = format!("topic.{property}");
-        let prepared = prepared(&config_with(&[(&prefixed, value)])).expect("valid");
+        let client = prepared(&config_with(&[(&prefixed, value)]))
+            .expect("valid")
+            .client;
         assert_eq!(
-            prepared.client.get(&prefixed),
-            is_forwarded.then_some(value)
+            (client.get(&prefixed), client.get(property)),
+            (None, expected)
         );
-        assert_eq!(
-            prepared.overrides == [property],
-            !is_forwarded,
-            "{property}"
-        );
+    }
+    let both = config_with(&[("topic.partitioner", "fnv1a"), ("partitioner", "random")]);
+    assert!(matches!(
+        prepared(&both),
+        Err(ConfigError::TwoValues { .. })
+    ));
+    let global = "topic.metadata.refresh.interval.ms";
+    let client = prepared(&config_with(&[(global, "1000")]))
+        .expect("valid")
+        .client;
+    assert_eq!(client.get(global), Some("1000"));
+}
+
+#[test]
+fn uncommitted_reads_are_overridden() {
+    let given = config_with(&[("isolation.level", "read_uncommitted")]);
+    let prepared = prepared(&given).expect("valid");
+    assert_eq!(
+        prepared.client.get("isolation.level"),
+        Some("read_committed")
+    );
+    assert!(prepared.unused[0].starts_with("`isolation.level`"));
+}
+
+#[test]
+fn oversized_configuration_is_rejected() {
+    let long_name = config_with(&[("group.id", &"g".repeat(32_768))]);
+    let mut many = config_with(&[]);
+    many.extend((0..50_000).map(|number| (format!("no.such.{number}"), String::new())));
+    for (config, limit) in [(long_name, "32,767"), (many, "1000")] {
+        let error = prepared(&config).expect_err("rejected").to_string();
+        assert!(error.contains(limit) && error.len() < 300, "{limit}");
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //!   key.deserializer    --> removed: it has no meaning here
 //!   fetch.max.wait.ms   --> fetch.wait.max.ms
+//!   topic.partitioner   --> partitioner
 //!   sasl.jaas.config    --> sasl.username and sasl.password
 //!   interceptor.classes --> kept, and later rejected with what to use instead
 //! ```
@@ -12,7 +13,30 @@ use rdkafka::ClientConfig;
 use super::foreign::Treatment;
 use super::{display_name, jaas, names, tls};
 use crate::base::setting_names::Advice;
-use crate::kafka::config::ConfigError;
+use crate::kafka::config::{ConfigError, rules};
+
+/// librdkafka takes each of its topic properties with this prefix too. Whichever spelling is set last wins, and that order is random.
+const PREFIXED: [&str; 19] = [
+    "topic.acks",
+    "topic.auto.commit.enable",
+    "topic.auto.commit.interval.ms",
+    "topic.auto.offset.reset",
+    "topic.compression.codec",
+    "topic.compression.level",
+    "topic.compression.type",
+    "topic.consume.callback.max.messages",
+    "topic.delivery.timeout.ms",
+    "topic.enable.auto.commit",
+    "topic.message.timeout.ms",
+    "topic.offset.store.method",
+    "topic.offset.store.path",
+    "topic.offset.store.sync.interval.ms",
+    "topic.partitioner",
+    "topic.produce.offset.report",
+    "topic.queuing.strategy",
+    "topic.request.required.acks",
+    "topic.request.timeout.ms",
+];
 
 /// Translates Java client properties to librdkafka's. Returns the result, and a notice without values for each property
 /// that was renamed or removed.
@@ -30,6 +54,7 @@ pub(in crate::kafka) fn translate(
         );
     }
     notices.extend(tls::translate_tls(&mut translated));
+    notices.extend(strip_topic_prefix(&mut translated)?);
     let config = &translated.clone();
     let mut properties: Vec<_> = config.config_map().into_iter().collect();
     properties.sort_unstable();
@@ -69,6 +94,25 @@ pub(in crate::kafka) fn translate(
         translated.remove(name);
     }
     Ok((translated, notices))
+}
+
+fn strip_topic_prefix(config: &mut ClientConfig) -> Result<Vec<String>, ConfigError> {
+    let mut notices = Vec::new();
+    for alias in PREFIXED {
+        let Some(value) = config.get(alias).map(str::to_owned) else {
+            continue;
+        };
+        let property = alias.trim_start_matches("topic.");
+        let differs = config
+            .get(property)
+            .is_some_and(|it| it.trim() != value.trim());
+        if differs && !rules::is_unused(property) {
+            return Err(ConfigError::TwoValues { property, alias });
+        }
+        config.remove(alias).set(property, value);
+        notices.push(format!("`{alias}` is treated as `{property}`"));
+    }
+    Ok(notices)
 }
 
 /// Returns librdkafka's form of a value. To leave a buffer's size to the system, Java has -1 and librdkafka 0.
