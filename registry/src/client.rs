@@ -1,15 +1,15 @@
 //! Requests to the registry's REST API.
 //!
-//! Only the registry's own "not found" about an id is a record's failure, after a [grace period](crate::grace). Everything
-//! else is [`Reason::unavailable`]: expired credentials, an ingress that responds 404, or a subject that is not registered
-//! yet would fail every record.
+//! A record fails only for a schema that is too large, or for the registry's own "not found" about an id, after a
+//! [grace period](crate::grace). Everything else is [`Reason::unavailable`]: expired credentials, an ingress that responds
+//! 404, or a subject that is not registered yet would fail every record.
 
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Bytes;
 use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
 use hyper::{HeaderMap, Request, StatusCode};
@@ -126,6 +126,19 @@ pub(crate) struct SchemaResponse {
 #[derive(Deserialize)]
 struct ErrorResponse {
     error_code: u32,
+}
+
+/// Why a request to one URL has failed.
+enum RequestError {
+    /// The schema exceeds [`MAX_RESPONSE_BYTES`]. Schemas never change, so neither a retry nor another URL helps.
+    TooLarge,
+    Unavailable(String),
+}
+
+impl From<String> for RequestError {
+    fn from(cause: String) -> Self {
+        Self::Unavailable(cause)
+    }
 }
 
 pub(crate) struct Client {
@@ -245,7 +258,8 @@ impl Client {
                     return Ok(Some(response));
                 }
                 Ok(None) => result = Ok(None),
-                Err(cause) => {
+                Err(RequestError::TooLarge) => return Err(too_large(path)),
+                Err(RequestError::Unavailable(cause)) => {
                     result = result.map_err(|_| {
                         format!("the schema registry at {url} is unavailable: {cause}")
                     });
@@ -255,7 +269,7 @@ impl Client {
         result.map_err(Reason::unavailable)
     }
 
-    fn get_from(&self, url: &str) -> Result<Option<SchemaResponse>, String> {
+    fn get_from(&self, url: &str) -> Result<Option<SchemaResponse>, RequestError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
@@ -270,20 +284,25 @@ impl Client {
             serde_json::from_slice(body)
                 .is_ok_and(|ErrorResponse { error_code }| NOT_FOUND_CODES.contains(&error_code))
         };
-        match status.as_u16() {
-            200 => serde_json::from_slice(&body)
-                .map(Some)
-                .map_err(|_| "its response is not a schema: check the URL".to_owned()),
-            404 if is_missing(&body) => Ok(None),
-            401 | 403 => Err(format!(
-                "{status}: check `basic.auth.user.info`, and its permissions"
-            )),
-            300..=399 | 404 => Err(format!("{status}: check the URL and its path")),
-            _ => Err(status.to_string()),
-        }
+        // A large page from a proxy or a wrong URL is an outage, like a small one.
+        let is_large_schema =
+            body.len() > MAX_RESPONSE_BYTES && body.trim_ascii_start().starts_with(b"{");
+        let cause = match status.as_u16() {
+            200 if is_large_schema => return Err(RequestError::TooLarge),
+            200 => match serde_json::from_slice(&body) {
+                Ok(schema) => return Ok(Some(schema)),
+                Err(_) => "its response is not a schema: check the URL".to_owned(),
+            },
+            404 if is_missing(&body) => return Ok(None),
+            401 | 403 => format!("{status}: check `basic.auth.user.info`, and its permissions"),
+            300..=399 | 404 => format!("{status}: check the URL and its path"),
+            _ => status.to_string(),
+        };
+        Err(RequestError::Unavailable(cause))
     }
 
-    async fn send(&self, url: &str) -> Result<(StatusCode, Bytes), String> {
+    /// Stops reading the body once it exceeds [`MAX_RESPONSE_BYTES`].
+    async fn send(&self, url: &str) -> Result<(StatusCode, Vec<u8>), String> {
         let mut request = Request::get(url)
             .body(Empty::new())
             .map_err(|error| error.to_string())?;
@@ -293,13 +312,23 @@ impl Client {
             .request(request)
             .await
             .map_err(|error| format_error_chain(&error))?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-        Ok((
-            head.status,
-            body.map_err(|error| error.to_string())?.to_bytes(),
-        ))
+        let (head, mut body) = response.into_parts();
+        let mut bytes = Vec::new();
+        while bytes.len() <= MAX_RESPONSE_BYTES
+            && let Some(frame) = body.frame().await
+        {
+            let frame = frame.map_err(|error| error.to_string())?;
+            if let Some(data) = frame.data_ref() {
+                bytes.extend_from_slice(data);
+            }
+        }
+        Ok((head.status, bytes))
     }
+}
+
+fn too_large(path: &str) -> Reason {
+    let max_mib = MAX_RESPONSE_BYTES >> 20;
+    format!("the registry's schema at {path} exceeds the limit of {max_mib} MiB: split it into referenced schemas").into()
 }
 
 /// Returns the error for a schema that the registry lacks, when unknown ids have `lasted` this long.

@@ -105,6 +105,39 @@ fn outage_costs_no_dead_letter() {
 }
 
 #[test]
+fn oversized_schema_fails_its_record() {
+    let server = Server::start();
+    let schema = |doc_bytes: usize| json!({"type": "int", "doc": "x".repeat(doc_bytes)});
+    server
+        .register(1, "AVRO", schema(8 << 20), &[])
+        .register(2, "AVRO", json!("int"), &[("large", 1)])
+        .register(3, "AVRO", schema((8 << 20) - 1_024), &[]);
+    let codec = server.client().avro::<i32>();
+    for id in [1, 2] {
+        until(|| {
+            let error = codec.decode(&framed(id, &[42])).unwrap_err();
+            !error.is_unavailable() && error.as_str().contains("limit of 8 MiB")
+        });
+    }
+    until(|| codec.decode(&framed(3, &[42])) == Ok(21));
+}
+
+#[test]
+fn oversized_error_page_is_an_outage() {
+    for (status, start, cause) in [(200, "<", "not a schema"), (503, "{", "503 Service")] {
+        let server = numbers();
+        let page: &'static str = start.repeat(9 << 20).leak();
+        server.state().outage = Some((status, page));
+        let codec = server.client().avro::<i32>();
+        until(|| {
+            let error = codec.decode(&framed(1, &[42])).unwrap_err();
+            assert!(error.is_unavailable(), "{error}");
+            error.as_str().contains(cause)
+        });
+    }
+}
+
+#[test]
 fn lagging_node_costs_no_dead_letter() {
     for is_reference in [false, true] {
         let server = Server::start();
