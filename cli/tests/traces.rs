@@ -263,6 +263,41 @@ fn rejecting_receiver_warns_once_with_count() {
     );
 }
 
+/// Returns a receiver whose 200 rejects two items of each request, with the message "hush". Both signals encode that alike.
+fn partially_rejecting_server() -> Server {
+    Server::with_transport(
+        |_| OK.to_owned(),
+        b"\x0a\x08\x08\x02\x12\x04hush",
+        |stream| Some(Box::new(stream)),
+    )
+}
+
+#[test]
+fn partial_success_counts_lost_spans() {
+    let receiver = partially_rejecting_server();
+    let log = run_for_log(
+        run_generated(&receiver.address).env("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "5"),
+        0,
+    );
+    assert_eq!(log.matches("rejected 2 spans").count(), 1, "{log}");
+    let lost = format!("{} spans are lost", 2 * receiver.requests().len());
+    assert!(log.contains(&lost) && !log.contains("hush"), "{log}");
+}
+
+#[test]
+fn partial_success_of_metrics_warns() {
+    let receiver = partially_rejecting_server();
+    let variables = [
+        ("OTEL_METRICS_EXPORTER", "otlp"),
+        ("OTEL_TRACES_SAMPLER", "always_off"),
+    ];
+    let log = run_for_log(run_generated(&receiver.address).envs(variables), 0);
+    assert!(
+        log.contains("rejected 2 data points") && !log.contains("spans are lost"),
+        "{log}"
+    );
+}
+
 #[test]
 fn unresponsive_receiver_blocks_nothing() {
     let (_port, address) = unresponsive_port();

@@ -14,6 +14,7 @@ use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::runtime::{Builder, Runtime};
 
+use super::partial_success::Signal;
 use super::variables::Receiver;
 
 /// The max size of a response body. An OTLP response has at most a count and a sentence.
@@ -25,6 +26,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Client {
     http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    signal: Signal,
     timeout: Duration,
     /// The client's own Tokio runtime; `None` only during drop.
     runtime: Option<Runtime>,
@@ -32,7 +34,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(receiver: &Receiver) -> Result<Self, HttpError> {
+    pub(super) fn new(receiver: &Receiver, signal: Signal) -> Result<Self, HttpError> {
         let tls =
             ClientConfig::builder_with_provider(keyway::__private::certificates::crypto_provider())
                 .with_safe_default_protocol_versions()?;
@@ -46,6 +48,7 @@ impl Client {
         runtime.worker_threads(1).thread_name("keyway-otlp");
         Ok(Self {
             http: legacy::Client::builder(TokioExecutor::new()).build(connector),
+            signal,
             timeout: receiver.timeout,
             runtime: Some(runtime.enable_all().build()?),
             warned_at: Mutex::default(),
@@ -86,7 +89,11 @@ impl HttpClient for Client {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let response = self.send_request(request).await;
         match &response {
-            Ok(response) if response.status().is_success() => {}
+            Ok(response) if response.status().is_success() => {
+                if let Err(error) = self.signal.check_response(response.body()) {
+                    self.warn(&error);
+                }
+            }
             Ok(response) => self.warn(&response.status().to_string()),
             Err(error) => self.warn(&root_cause(&**error)),
         }

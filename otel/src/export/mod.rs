@@ -5,6 +5,7 @@
 //! ```
 
 mod client;
+mod partial_success;
 mod variables;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -28,6 +29,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::registry::LookupSpan;
 
 use self::client::Client;
+use self::partial_success::Signal;
 use self::variables::Receiver;
 
 /// The name of the instrumentation scope.
@@ -59,7 +61,7 @@ pub enum ExportError {
     /// The exporter could not start, usually because the system has no CA certificates or can't spawn a thread.
     #[error("the OTLP exporter can't be started: {0}")]
     Start(String),
-    /// The receiver was down or rejected requests; this many spans were lost since the start.
+    /// The receiver was down, or rejected requests or some of their spans; this many spans were lost since the start.
     #[error("{0} spans are lost: the OTLP receiver did not take them")]
     Lost(u64),
     /// The receiver was slow or down during shutdown.
@@ -178,9 +180,10 @@ fn resource(service: &str) -> Resource {
 fn with_receiver<B: WithExportConfig + WithHttpConfig>(
     exporter: B,
     to: &Receiver,
+    signal: Signal,
 ) -> Result<B, HttpError> {
     Ok(exporter
-        .with_http_client(Client::new(to)?)
+        .with_http_client(Client::new(to, signal)?)
         .with_protocol(Protocol::HttpBinary)
         .with_endpoint(to.url.to_string())
         .with_timeout(to.timeout))
@@ -191,8 +194,11 @@ fn span_provider(
     resource: Resource,
     lost_spans: Arc<AtomicU64>,
 ) -> Result<SdkTracerProvider, HttpError> {
-    let exporter =
-        with_receiver(opentelemetry_otlp::SpanExporter::builder().with_http(), to)?.build()?;
+    let signal = Signal::Traces {
+        lost_spans: Arc::clone(&lost_spans),
+    };
+    let exporter = opentelemetry_otlp::SpanExporter::builder().with_http();
+    let exporter = with_receiver(exporter, to, signal)?.build()?;
     let mut batches = BatchConfigBuilder::default();
     if variables::env_value("OTEL_BSP_MAX_QUEUE_SIZE").is_none() {
         batches = batches.with_max_queue_size(MAX_QUEUED_SPANS);
@@ -210,11 +216,8 @@ fn span_provider(
 }
 
 fn meter_provider(to: &Receiver, resource: Resource) -> Result<SdkMeterProvider, HttpError> {
-    let exporter = with_receiver(
-        opentelemetry_otlp::MetricExporter::builder().with_http(),
-        to,
-    )?
-    .build()?;
+    let exporter = opentelemetry_otlp::MetricExporter::builder().with_http();
+    let exporter = with_receiver(exporter, to, Signal::Metrics)?.build()?;
     let provider = SdkMeterProvider::builder().with_resource(resource);
     Ok(provider.with_periodic_exporter(exporter).build())
 }
