@@ -161,6 +161,28 @@ fn exports_with_utf16_ssl_cert_file() {
 }
 
 #[test]
+fn certificate_variable_replaces_system_roots() {
+    const GENERAL: &str = "OTEL_EXPORTER_OTLP_CERTIFICATE";
+    const OF_TRACES: &str = "OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE";
+    let receiver = tls_server();
+    let url = receiver
+        .address
+        .replace("http://127.0.0.1", "https://localhost");
+    let (right, wrong) = (certificate("localhost.pem"), certificate("other.pem"));
+    for (variables, is_trusted) in [
+        ([("SSL_CERT_FILE", &wrong), (GENERAL, &right)], true),
+        ([(GENERAL, &wrong), (OF_TRACES, &right)], true),
+        ([("SSL_CERT_FILE", &right), (GENERAL, &wrong)], false),
+    ] {
+        let log = run_for_log(run_generated(&url).envs(variables), 0);
+        assert_eq!(receiver.requests().is_empty(), !is_trusted, "{log}");
+    }
+    let not_pem = temp_file("no certificate");
+    let log = run_for_log(run_generated(&url).env(GENERAL, not_pem.path()), 2);
+    assert!(log.contains(GENERAL), "{log}");
+}
+
+#[test]
 fn exports_over_tls_with_all_options() {
     let receiver = tls_server();
     let mut command = run_generated(

@@ -38,10 +38,11 @@ impl Client {
         let tls =
             ClientConfig::builder_with_provider(keyway::__private::certificates::crypto_provider())
                 .with_safe_default_protocol_versions()?;
-        let tls = match receiver.url.scheme_str() {
-            Some("https") => tls.with_root_certificates(system_roots()?),
-            _ => tls.with_root_certificates(RootCertStore::empty()),
-        };
+        let tls = tls.with_root_certificates(match &receiver.roots {
+            Some(roots) => roots.clone(),
+            None if receiver.url.scheme_str() == Some("https") => system_roots()?,
+            None => RootCertStore::empty(),
+        });
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
         let connector = connector.https_or_http().enable_http1().build();
         let mut runtime = Builder::new_multi_thread();
@@ -115,7 +116,7 @@ fn system_roots() -> Result<RootCertStore, HttpError> {
     roots.add_parsable_certificates(keyway::__private::certificates::system_certificates()?);
     if roots.is_empty() {
         return Err(
-            "no CA certificates were found: set SSL_CERT_FILE to a PEM file with the receiver's CA"
+            "no CA certificates were found: set OTEL_EXPORTER_OTLP_CERTIFICATE to a PEM file with the receiver's CA"
                 .into(),
         );
     }

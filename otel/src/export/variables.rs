@@ -3,9 +3,14 @@
 //!
 //! An error never quotes a value, since a URL may hold a token.
 
+use std::path::Path;
 use std::time::Duration;
 
 use hyper::Uri;
+use keyway::__private::certificates;
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
 use super::ExportError;
 
@@ -18,10 +23,12 @@ pub(super) fn env_value(name: &str) -> Option<String> {
     (!value.is_empty()).then_some(value)
 }
 
-/// The OTLP endpoint of a signal, with its request timeout.
+/// The OTLP endpoint of a signal, with its request timeout and trusted certificates.
 pub(super) struct Receiver {
     pub(super) url: Uri,
     pub(super) timeout: Duration,
+    /// `None` for the system's.
+    pub(super) roots: Option<RootCertStore>,
 }
 
 impl Receiver {
@@ -51,7 +58,7 @@ impl Receiver {
         if !name.contains(signal) {
             url = format!("{}/v1/{}", url.trim_end_matches('/'), signal.to_lowercase());
         }
-        let Some(url) = url.parse().ok().filter(is_valid_endpoint) else {
+        let Some(url) = url.parse::<Uri>().ok().filter(is_valid_endpoint) else {
             let expected =
                 "a URL like http://collector:4318; credentials go into OTEL_EXPORTER_OTLP_HEADERS";
             return Err(invalid(name, expected));
@@ -69,8 +76,27 @@ impl Receiver {
             Some((Ok(millis @ 1..), _)) => Duration::from_millis(millis.into()),
             Some((_, name)) => return Err(invalid(name, "a number of milliseconds above 0")),
         };
-        Ok(Some(Self { url, timeout }))
+        let roots = match setting("CERTIFICATE").filter(|_| url.scheme_str() == Some("https")) {
+            None => None,
+            Some((path, name)) => {
+                let expected = "the path of a readable PEM file with the receiver's CA";
+                Some(read_roots(Path::new(&path)).ok_or_else(|| invalid(name, expected))?)
+            }
+        };
+        Ok(Some(Self {
+            url,
+            timeout,
+            roots,
+        }))
     }
+}
+
+/// Returns `None` if the file can't be read, is damaged, or has no certificate.
+fn read_roots(path: &Path) -> Option<RootCertStore> {
+    let pem = certificates::pem_text(&certificates::read_file(path).ok()?).ok()?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+    (!roots.is_empty()).then_some(roots)
 }
 
 fn is_valid_endpoint(url: &Uri) -> bool {
