@@ -209,7 +209,7 @@ fn exports_over_tls_with_all_options() {
     let attempts = spans_named(&requests, "process");
     let keys = attempts
         .iter()
-        .filter_map(|span| string_attribute(&span.attributes, "messaging.kafka.message.key"));
+        .filter_map(|span| string_attribute(&span.attributes, "kafka.message.key"));
     assert_eq!(keys.count(), 20);
     let commit = spans_named(&requests, "commit").pop().unwrap();
     assert_eq!(commit.kind(), SpanKind::Client);

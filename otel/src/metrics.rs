@@ -59,7 +59,7 @@ impl Instruments {
             _ => return,
         };
         let mut attributes = vec![
-            KeyValue::new("messaging.system", "kafka"),
+            KeyValue::new("messaging.system.name", "kafka"),
             KeyValue::new("messaging.operation.name", name),
             KeyValue::new("messaging.operation.type", kind),
             KeyValue::new("messaging.consumer.group.name", operation.group.to_owned()),

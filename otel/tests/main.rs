@@ -112,16 +112,16 @@ fn attempt_span_links_to_producer() {
         (SpanId::INVALID, vec![7.into()])
     );
     for (name, value) in [
-        ("messaging.system", "kafka"),
+        ("messaging.system.name", "kafka"),
         ("messaging.operation.name", "process"),
         ("messaging.operation.type", "process"),
         ("messaging.destination.name", "orders"),
         ("messaging.destination.partition.id", "3"),
-        ("messaging.kafka.offset", "0"),
+        ("kafka.offset", "0"),
         ("messaging.consumer.group.name", "billing"),
         ("messaging.client.id", "pod-1"),
-        ("messaging.kafka.message.tombstone", "true"),
-        ("messaging.kafka.message.key", ""),
+        ("kafka.message.tombstone", "true"),
+        ("kafka.message.key", ""),
         ("error.type", ""),
         ("keyway.attempt", "1"),
         // The clock begins at 1 ms.
@@ -171,7 +171,7 @@ fn batch_span_links_each_record() {
     assert_eq!(links(&span), [1, 2, 3].map(SpanId::from));
     assert_eq!(span.parent_span_id, SpanId::INVALID);
     assert_eq!(attribute(&span, "messaging.batch.message_count"), "3");
-    assert_eq!(attribute(&span, "messaging.kafka.offset"), "");
+    assert_eq!(attribute(&span, "kafka.offset"), "");
 }
 
 #[test]

@@ -50,7 +50,7 @@ impl Tracing {
         Self { parent, ..self }
     }
 
-    /// Adds the first 128 bytes of a record's key to its span, as `messaging.kafka.message.key`. Default: false, since
+    /// Adds the first 128 bytes of a record's key to its span, as `kafka.message.key`. Default: false, since
     /// keys often contain personal data.
     pub fn keys(self, keys: bool) -> Self {
         Self { keys, ..self }

@@ -44,7 +44,7 @@ macro_rules! operation_span {
             $level,
             $name,
             $($fields)*
-            messaging.system = "kafka",
+            messaging.system.name = "kafka",
             messaging.operation.name = $name,
             "messaging.operation.type" = $type,
             messaging.client.id = $tracer.client_id.as_str(),
@@ -87,9 +87,9 @@ impl Tracer {
             otel.kind = "consumer",
             messaging.destination.name = topic,
             messaging.destination.partition.id = partition.map(field::display),
-            messaging.kafka.offset = single.map(Record::offset),
-            messaging.kafka.message.key = keyed.and_then(Record::key_for_span),
-            messaging.kafka.message.tombstone = single.map(|record| record.value().is_none()),
+            kafka.offset = single.map(Record::offset),
+            kafka.message.key = keyed.and_then(Record::key_for_span),
+            kafka.message.tombstone = single.map(|record| record.value().is_none()),
             messaging.batch.message_count = single.is_none().then_some(records.len() as i64),
             messaging.consumer.group.name = self.group.as_str(),
             keyway.attempt = records.iter().map(Record::attempt).max().map(i64::from),
@@ -113,7 +113,7 @@ impl Tracer {
                 otel.kind = "producer",
                 messaging.destination.name = message.topic,
                 messaging.destination.partition.id = message.partition.map(field::display),
-                messaging.kafka.message.tombstone = message.value.is_none(),
+                kafka.message.tombstone = message.value.is_none(),
             )
         };
         let topic = Some(Arc::clone(output.topic()));
