@@ -128,7 +128,7 @@ impl Schema {
         frame: Frame<'_>,
         options: Options<'_>,
     ) -> Result<Decoded, Reason> {
-        let (json, type_name) = match &self.compiled {
+        let decoded: Result<_, Reason> = match &self.compiled {
             #[cfg(feature = "avro")]
             Compiled::Avro(_) => avro::to_json(self, frame, options),
             #[cfg(feature = "json-schema")]
@@ -141,7 +141,8 @@ impl Schema {
                 "its schema has the type {name}, which this build doesn't support"
             )
             .into()),
-        }?;
+        };
+        let (json, type_name) = decoded?;
         Ok(Decoded {
             json,
             schema_id: frame.id,
