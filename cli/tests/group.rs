@@ -8,7 +8,8 @@ use keyway::testing::MockBroker;
 use serde_json::Value;
 
 use crate::common::{
-    KillOnDrop, closed_port, keyway, output, poll_until, run_json, temp_file, unresponsive_port,
+    KillOnDrop, closed_port, keyway, output, poll_until, run_json, run_stderr, temp_file,
+    unresponsive_port,
 };
 use crate::top::terminal;
 
@@ -178,5 +179,20 @@ fn dead_letters_cannot_control_the_terminal() {
         for raw in ["\x1b", "\x07", "\u{9b}", "\u{202e}", "\nforged"] {
             assert!(!screen.contains(raw), "{command}: {screen:?}");
         }
+    }
+}
+
+#[test]
+fn group_name_cannot_forge_a_line() {
+    let broker = MockBroker::start(1).unwrap();
+    broker.create_topic("t", 1).unwrap();
+    for verb in ["reset --to-earliest", "inspect --topic t"] {
+        let line = format!("group {verb} --brokers {} --timeout 3s", broker.bootstrap());
+        let (code, text) = run_stderr(&line, &["--group", "g\nforged"]);
+        assert_eq!(code, Some(1), "{verb}: {text}");
+        assert!(
+            text.contains(r"group g\nforged") && !text.contains("\nforged"),
+            "{verb}: {text}"
+        );
     }
 }

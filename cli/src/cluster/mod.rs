@@ -247,7 +247,10 @@ impl From<io::Error> for CommandError {
 pub(crate) fn finish_command(result: Result<ExitCode, CommandError>, json: bool) -> ExitCode {
     match result {
         Ok(code) => code,
-        Err(CommandError::Options(cli_error)) => report_error("bad_input", cli_error, json),
+        Err(CommandError::Options(cli_error)) => {
+            print_json_error("bad_input", &cli_error, json);
+            cli_error.report()
+        }
         Err(CommandError::Group(error)) => {
             let message = error.to_string();
             let classify = match error {
@@ -269,7 +272,14 @@ pub(crate) fn finish_command(result: Result<ExitCode, CommandError>, json: bool)
     }
 }
 
+/// Reports an error on one line, since it may name a group or a topic.
 fn report_error(name: &'static str, cli_error: CliError, json: bool) -> ExitCode {
+    print_json_error(name, &cli_error, json);
+    print_error(cli_error.message());
+    cli_error.exit_code()
+}
+
+fn print_json_error(name: &'static str, cli_error: &CliError, json: bool) {
     #[derive(Serialize)]
     struct ErrorOutput {
         error: NamedError,
@@ -279,5 +289,4 @@ fn report_error(name: &'static str, cli_error: CliError, json: bool) -> ExitCode
         // The error is on stderr too, so a failure here does not matter.
         let _ = print_json(&ErrorOutput { error });
     }
-    cli_error.report()
 }

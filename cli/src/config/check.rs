@@ -10,7 +10,7 @@ use super::connect;
 use crate::cluster::CommandError;
 use crate::options::Plan;
 use crate::options::sources::{CommandLine, Resolved};
-use crate::output::{self, exit};
+use crate::output::{self, escape, exit};
 use crate::{parse, supervisor};
 
 #[derive(Debug, clap::Args)]
@@ -108,5 +108,9 @@ fn line(check: &Check) -> String {
         CheckResult::Unsure => "unsure",
         CheckResult::Failed => "FAILED",
     };
-    format!("{result:7} {}: {}\n", check.name, check.detail)
+    format!(
+        "{result:7} {}: {}\n",
+        escape::line(&check.name),
+        escape::line(&check.detail)
+    )
 }

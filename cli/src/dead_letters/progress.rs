@@ -12,6 +12,7 @@ use crate::cluster::position::copied_maps;
 use crate::cluster::topic_ids::{self, TopicIds};
 use crate::cluster::{CommandError, Target};
 use crate::output::error::CliError;
+use crate::output::escape;
 use crate::properties::GROUP;
 
 /// A replay has up to two passes, each with its own progress group.
@@ -71,7 +72,7 @@ pub(super) fn checked_default_group(target: &Target, topic: &str) -> Result<Stri
                 "group {name} has commits for {topic}. If they are the progress of earlier replays, pass \
                  --progress-group {configured}. If they are an application's, pass --progress-group {default}"
             );
-            return Err(CliError::BadInput(message).into());
+            return Err(CliError::BadInput(escape::line(&message).into_owned()).into());
         }
     }
     Ok(default)

@@ -16,8 +16,8 @@ use crate::cluster::position;
 use crate::cluster::position::copied_maps::{self, has_compact_map};
 use crate::cluster::topic_ids::{self, TopicIds};
 use crate::output::error::CliError;
-use crate::output::exit;
 use crate::output::table::{Row, pluralize, table};
+use crate::output::{escape, exit};
 use crate::parse;
 
 /// Mark records of a stopped group as complete, so that no member runs them. This is a dry run unless --yes is given
@@ -288,7 +288,7 @@ impl Report {
         };
         format!(
             "group {}\n\n{}\n{end}\n",
-            self.group,
+            escape::line(&self.group),
             table(HEADERS, &[row])
         )
     }

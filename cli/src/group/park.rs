@@ -23,8 +23,8 @@ use crate::cluster::position::{
 use crate::cluster::retention::{self, expires_soon};
 use crate::cluster::{compaction, topic_ids};
 use crate::output::error::CliError;
-use crate::output::exit;
 use crate::output::table::{Row, pluralize, table};
+use crate::output::{escape, exit};
 
 /// The header that holds a copy's original position, such as `orders/4/5112`.
 const ORIGIN_HEADER: &str = "keyway.parked.from";
@@ -322,7 +322,7 @@ impl Report<'_> {
             "HOLES",
             "DUPLICATES AVOIDED",
         ];
-        let Self { group, to, .. } = self;
+        let (group, to) = (escape::line(self.group), escape::line(self.to));
         if self.partitions.is_empty() {
             return format!(
                 "group {group} has no holes: a plain consumer can take over. Nothing was changed.\n"

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::cluster::position::{copied_maps, remaining_below};
 use crate::cluster::topic_ids::{self, TopicIds};
-use crate::output::exit;
 use crate::output::table::{Row, pluralize, table};
+use crate::output::{escape, exit};
 
 /// Remove riders from the commits of a stopped group and convert its hole maps to Java's format, or remove all metadata.
 /// This is a dry run unless --yes is given
@@ -355,7 +355,11 @@ impl Report {
             .filter(|partition| partition.action.needs_write())
             .count();
         let end = summary_line(self.dry_run, self.changed, planned);
-        format!("group {}\n\n{}\n{end}", self.group, table(HEADERS, &rows))
+        format!(
+            "group {}\n\n{}\n{end}",
+            escape::line(&self.group),
+            table(HEADERS, &rows)
+        )
     }
 }
 

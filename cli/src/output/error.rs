@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
-use crate::output::{escape, exit, log};
+use crate::output::{exit, log};
 
 /// Holds the first error that must stop a running engine. Any thread may set it, and the supervisor polls it.
 pub(crate) type FatalError = Arc<OnceLock<String>>;
@@ -25,9 +25,13 @@ impl CliError {
         }
     }
 
-    /// Prints the error on stderr.
+    /// Prints the error on stderr, with its line breaks.
     pub(crate) fn report(self) -> ExitCode {
-        log::print_error(escape::lines(self.message()));
+        log::print_error_lines(self.message());
+        self.exit_code()
+    }
+
+    pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::BadInput(_) => exit::bad_input(),
             Self::Failed(_) => exit::negative(),

@@ -79,9 +79,15 @@ impl Write for LogWriter {
     }
 }
 
-/// Prints an error or a caveat about the result in the configured log format, regardless of the log level.
+/// Prints an error or a caveat about the result in the configured log format, regardless of the log level. It takes
+/// one line, whatever the names in it contain.
 pub(crate) fn print_error(error: impl Display) {
-    stderr::write_result(&line(Level::ERROR, error));
+    print_error_lines(&escape::line(&error.to_string()));
+}
+
+/// Like [`print_error`], but keeps line breaks, for an error that quotes a file or a pattern.
+pub(super) fn print_error_lines(error: &str) {
+    stderr::write_result(&line(Level::ERROR, escape::lines(error)));
 }
 
 /// Returns the line that reports dropped lines.

@@ -44,7 +44,7 @@ use crate::cluster::{CommandError, polling};
 use crate::output::error::CliError;
 use crate::output::log::print_error;
 use crate::output::progress::Progress;
-use crate::output::{escape, exit, print_json, print_text};
+use crate::output::{exit, print_json, print_text};
 use crate::parse;
 use crate::properties::START;
 use crate::supervisor::signals::{ShutdownOptions, Signal};
@@ -156,7 +156,7 @@ pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> 
     let outputs = Outputs::prepare(args, &cluster, mem::take(&mut plan.timestamps), &mut report)?;
     drop(cluster);
     for warning in &report.warnings {
-        print_error(escape::line(warning));
+        print_error(warning);
     }
     let is_finished = match args.yes {
         _ if report.error.is_some() => false,
@@ -170,7 +170,7 @@ pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> 
         print_text(&report.to_text())?;
     }
     if let Some(error) = &report.error {
-        print_error(escape::line(&error.detail));
+        print_error(&error.detail);
     }
     Ok(if is_finished && report.hidden.is_empty() {
         exit::SUCCESS

@@ -69,12 +69,14 @@ impl Report {
         if self.dry_run {
             text.push_str(&format!(
                 "{} to replay as group {}. This is a dry run: --yes sends them\n",
-                self.letters, self.group
+                self.letters,
+                escape::line(&self.group)
             ));
         } else {
             text.push_str(&format!(
                 "{} replayed as group {}\n",
-                self.replayed, self.group
+                self.replayed,
+                escape::line(&self.group)
             ));
         }
         text
@@ -97,6 +99,18 @@ mod tests {
         };
         assert!(text(2).contains("2 with the current time"));
         assert!(!text(0).contains("current time"));
+    }
+
+    #[test]
+    fn group_name_is_escaped() {
+        for dry_run in [false, true] {
+            let report = Report {
+                dry_run,
+                group: "a\nb".to_owned(),
+                ..Report::default()
+            };
+            assert!(report.to_text().contains(r"group a\nb"));
+        }
     }
 
     #[test]

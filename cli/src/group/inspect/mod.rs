@@ -16,9 +16,9 @@ use super::{CommandError, Target, finish_command, print_json, print_text};
 use crate::cluster::members::{LeftTopics, set_owners};
 use crate::cluster::polling;
 use crate::cluster::position::{PartitionPosition, fetch_positions_checked, totals};
-use crate::output::exit;
 use crate::output::log::print_error;
 use crate::output::table::{Row, or_unknown, pluralize, table};
+use crate::output::{escape, exit};
 
 /// Moves the cursor home and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
@@ -215,7 +215,8 @@ impl Report {
         let (left, lag) = (or_unknown(self.remaining), or_unknown(self.lag));
         let mut text = format!(
             "group {}: {live} ({}), {left} remaining (Kafka lag: {lag})\n",
-            self.group, self.state
+            escape::line(&self.group),
+            self.state
         );
         if self.hidden_count > 0 {
             text += &format!(

@@ -13,8 +13,8 @@ use serde::Serialize;
 use self::target::{ResetTarget, Scope, select};
 use super::{CommandError, NamedError, Target, print_json, print_text, summary_line};
 use crate::cluster::position::{PartitionPosition, remaining_below};
-use crate::output::exit;
 use crate::output::table::{Row, table};
+use crate::output::{escape, exit};
 
 /// Move the committed offsets of a stopped group. This is a dry run unless --yes is given
 ///
@@ -238,7 +238,7 @@ impl Report {
         let rows: Vec<Row> = positions().map(Partition::row).collect();
         let mut text = format!(
             "group {}\n\n{}\nFinished records that run again: {}. Unfinished ones that never run: {}.\n",
-            self.group,
+            escape::line(&self.group),
             table(HEADERS, &rows),
             positions().map(|entry| entry.repeated).sum::<u64>(),
             positions().map(|entry| entry.skipped).sum::<u64>(),
@@ -287,6 +287,17 @@ mod tests {
             );
             assert!(plan.change.is_some());
         }
+    }
+
+    #[test]
+    fn group_name_is_escaped() {
+        let report = Report {
+            group: "a\nb".to_owned(),
+            dry_run: true,
+            changed: 0,
+            partitions: Vec::new(),
+        };
+        assert_eq!(report.to_text().lines().next(), Some(r"group a\nb"));
     }
 
     #[test]
