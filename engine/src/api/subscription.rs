@@ -12,7 +12,7 @@
 
 mod names;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use regex::Regex;
@@ -139,7 +139,10 @@ pub(crate) enum Match {
 /// The topics that a group reads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subscription {
+    /// In the order given.
     names: Vec<Arc<str>>,
+    /// The same names, for lookups.
+    name_set: BTreeSet<Arc<str>>,
     patterns: Vec<Pattern>,
 }
 
@@ -147,9 +150,10 @@ impl Subscription {
     /// Creates a subscription from names and patterns, without duplicates.
     pub(crate) fn of<'t>(topics: impl IntoIterator<Item = &'t str>) -> Result<Self, BuildError> {
         let mut all = Self::default();
+        let mut seen_patterns = BTreeSet::new();
         for topic in topics {
             if Pattern::is_pattern(topic) {
-                if !all.patterns.iter().any(|known| known.text == topic) {
+                if seen_patterns.insert(topic) {
                     all.patterns.push(Pattern::new(topic)?);
                 }
             } else if let Some(why) = name_error(topic) {
@@ -157,7 +161,9 @@ impl Subscription {
                 let topic = topic.escape_debug().to_string();
                 return Err(BuildError::BadTopic { topic, why });
             } else if !all.is_named(topic) {
-                all.names.push(topic.into());
+                let name = Arc::<str>::from(topic);
+                all.name_set.insert(Arc::clone(&name));
+                all.names.push(name);
             }
         }
         if all.names.is_empty() && all.patterns.is_empty() {
@@ -192,7 +198,7 @@ impl Subscription {
     }
 
     pub(crate) fn is_named(&self, topic: &str) -> bool {
-        self.names.iter().any(|name| **name == *topic)
+        self.name_set.contains(topic)
     }
 
     /// Returns true if the group reads the topic.
