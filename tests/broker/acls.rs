@@ -11,7 +11,7 @@ use keyway::{
 use keyway_tests::cluster::{Cluster, Config, PROTECTED, READER, Resource};
 use keyway_tests::command::{keyway, run_json};
 use keyway_tests::world::{CLEAN, Member, Protocol, WAIT_TIMEOUT, World};
-use keyway_tests::{count, wait};
+use keyway_tests::{count, telemetry, wait};
 
 use crate::tls::{run_to_exit, until_fails_with};
 
@@ -85,6 +85,29 @@ fn recovers_from_revoked_topic_acl() {
         member.end();
         world.verify(&CLEAN);
     }
+}
+
+/// The coordinator rejects the heartbeat of the whole subscription, and names no topic.
+#[test]
+fn missing_topic_acl_is_named_under_kip_848() {
+    telemetry::keep();
+    let world = world();
+    let closed = world.cluster.unique("closed");
+    world.cluster.create_topic(&closed, 1, &[]);
+    let member = world.member("m").protocol(Protocol::Consumer);
+    let member = READER
+        .iter()
+        .fold(member, |member, (name, value)| member.property(name, value));
+    let member = member.topics(&[&world.topic, &closed]).start();
+    until_health(&member, "only the named error", |health| {
+        is_denied(health, |what| *what == DeniedWhat::Topic(closed.clone()))
+            && !is_denied(health, |what| *what == DeniedWhat::Topic(String::new()))
+    });
+    assert!(!telemetry::logged(&["access denied", &closed]).is_empty());
+
+    world.cluster.grant(Resource::Topic(&closed));
+    until_health(&member, "readiness", Health::is_ready);
+    member.end();
 }
 
 /// A rejected commit must be retried. If it counted as stored (mutant `RefusalForgotten`), the member would never

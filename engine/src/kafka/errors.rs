@@ -69,6 +69,7 @@ impl fmt::Display for DeniedWhat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Authentication => f.write_str("authentication"),
+            Self::Topic(topic) if topic.is_empty() => f.write_str("one of the topics"),
             Self::Topic(topic) => write!(f, "topic {topic}"),
             Self::MissingTopic(topic) if topic.starts_with('^') => {
                 write!(f, "a topic matching {topic}, but no topic matches")
@@ -284,6 +285,15 @@ impl ClientError {
     pub(crate) fn denied_what(&self) -> Option<&DeniedWhat> {
         match self {
             Self::Denied { what, .. } => Some(what),
+            _ => None,
+        }
+    }
+
+    /// Returns the topic that lacks an ACL, if that is the error. It is empty if the broker names none, as in the response to
+    /// a KIP-848 heartbeat.
+    pub(crate) fn unauthorized_topic(&self) -> Option<&str> {
+        match self.denied_what()? {
+            DeniedWhat::Topic(topic) => Some(topic),
             _ => None,
         }
     }

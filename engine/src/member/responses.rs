@@ -104,6 +104,10 @@ impl<C: Cluster> Member<C> {
         partition: Option<&TopicPartition>,
         now: Timestamp,
     ) {
+        if error.unauthorized_topic() == Some("") {
+            // The response has an error for each topic that lacks its ACL.
+            self.topics.expedite_ids(now);
+        }
         let result = self.health.on_client_error(
             &mut self.cluster,
             &self.cx,

@@ -66,17 +66,7 @@ impl HealthMonitor {
             return Ok(());
         }
         match error {
-            ClientError::Denied { .. } if is_new => {
-                let topic = partition.map(|partition| &*partition.topic);
-                let partition = partition.map(tracing::field::display);
-                tracing::error!(
-                    %error,
-                    topic,
-                    partition,
-                    runbook = runbook::DENIED,
-                    "access denied: retrying until it is granted"
-                );
-            }
+            ClientError::Denied { .. } if is_new => log_denied(&error, partition),
             ClientError::Denied { .. } => {}
             ClientError::Fatal { .. } => return Err(StopReason::Client(error)),
             ClientError::Transient { ref code, .. } => {
@@ -107,6 +97,18 @@ impl HealthMonitor {
         let (error, at) = self.last_transient_error.as_ref()?;
         (now.since(*at) < TRANSIENT_ERROR_TTL).then_some(error)
     }
+}
+
+pub(super) fn log_denied(error: &ClientError, partition: Option<&TopicPartition>) {
+    let topic = partition.map(|partition| &*partition.topic);
+    let partition = partition.map(tracing::field::display);
+    tracing::error!(
+        %error,
+        topic,
+        partition,
+        runbook = runbook::DENIED,
+        "access denied: retrying until it is granted"
+    );
 }
 
 /// Pauses a partition at its current position, because its next records can't be decoded. A probe retries it periodically.

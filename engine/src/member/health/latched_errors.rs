@@ -177,7 +177,15 @@ impl LatchedErrors {
                 None => NotReady::Denied { error, lasting },
             })
         };
-        self.errors.iter().filter_map(reason).collect()
+        // An authorization error without a topic's name adds nothing to one that has it.
+        let is_topic_named = self.errors.iter().any(|latched| {
+            matches!(latched.scope, Scope::Topic(_)) && latched.error.unauthorized_topic().is_some()
+        });
+        self.errors
+            .iter()
+            .filter(|latched| !is_topic_named || latched.error.unauthorized_topic() != Some(""))
+            .filter_map(reason)
+            .collect()
     }
 }
 
@@ -264,6 +272,19 @@ mod tests {
         assert_eq!(reasons(&errors), 1);
         errors.on_read(&tp("c", 0));
         assert!(errors.is_empty());
+    }
+
+    #[test]
+    fn named_topic_replaces_unnamed() {
+        let mut errors = LatchedErrors::default();
+        for (name, expected) in [("", "to one of the topics:"), ("a", "to topic a:")] {
+            errors.latch(&topic(name), None, at(1));
+            let reasons = errors.reasons(|_| None, at(2));
+            assert!(
+                matches!(&reasons[..], [only] if only.to_string().contains(expected)),
+                "{reasons:?}"
+            );
+        }
     }
 
     #[test]

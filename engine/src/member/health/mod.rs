@@ -244,7 +244,9 @@ impl HealthMonitor {
                 Ok(_) => self.latched.on_topic_visible(topic),
                 Err(error) if topics.subscriber().is_pattern_topic_gone(error, false) => {}
                 Err(error) => {
-                    self.latch_error(error, now);
+                    if self.latch_error(error, now) && error.unauthorized_topic().is_some() {
+                        client_errors::log_denied(error, None);
+                    }
                 }
             }
         }

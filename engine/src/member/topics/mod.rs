@@ -164,6 +164,11 @@ impl Topics {
         }
     }
 
+    /// Makes the next request for the topic ids due now.
+    pub(crate) fn expedite_ids(&mut self, now: Timestamp) {
+        self.ids.expedite(now);
+    }
+
     /// Returns whether a partition count has changed, and the partitions to restart because their topic was recreated.
     pub(crate) fn on_ids(
         &mut self,

@@ -121,8 +121,13 @@ impl TopicIds {
                 .entry(Arc::clone(&partition.topic))
                 .or_insert(id);
         }
+        // Request immediately, so that a recreation can't go unnoticed for long.
+        self.expedite(now);
+    }
+
+    /// Makes the next request due now, unless it backs off after a failure.
+    pub(super) fn expedite(&mut self, now: Timestamp) {
         if self.consecutive_failures == 0 {
-            // Request immediately, so that a recreation can't go unnoticed for long.
             self.next_request_at = self.next_request_at.min(now);
         }
     }
