@@ -83,6 +83,7 @@ pub use base::metrics;
 pub mod __private {
     pub use crate::admin::{
         all_groups, auto_create_topic, group_rights, topic_rights, topics_matching, topics_read_by,
+        transaction_log_error,
     };
     #[cfg(feature = "serde")]
     pub use crate::engine::for_command::*;

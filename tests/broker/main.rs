@@ -80,6 +80,8 @@ mod reader;
 mod replay_identity;
 mod requests;
 // check: consumer-protocol
+mod required_topics;
+// check: consumer-protocol
 mod reset;
 mod retention;
 // check: consumer-protocol

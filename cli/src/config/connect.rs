@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyway::__private::{
     AssignorConflict, assignor_conflict, group_rights, metadata_errors, nearest, supports_fencing,
-    topic_rights, topics_matching,
+    topic_rights, topics_matching, transaction_log_error,
 };
 use keyway::group::{Group, GroupError, OpenTransactions};
 use keyway::{Keyway, StopReason};
@@ -119,6 +119,12 @@ impl Cluster<'_> {
                 .add("commit metadata", CheckResult::Unsure, detail);
         }
         // These come last and report only findings, so that the other checks keep their indexes in the output.
+        if args.exactly_once
+            && let Some(error) = transaction_log_error(&self.group)
+        {
+            self.checks
+                .add("transaction coordinator", CheckResult::Failed, error);
+        }
         if is_group_visible {
             self.check_assignor(member)?;
             self.check_stored_metadata(member)?;

@@ -142,8 +142,9 @@ impl Supervisor<'_> {
                     progress.clear();
                 }
                 let result = ended.map(|result| result.map_err(|reason| reason.to_string()));
-                let timeout_error =
-                    || Err("shutdown timed out: no broker has responded".to_owned());
+                let timeout_error = || {
+                    Err("shutdown timed out: a broker or coordinator has not responded".to_owned())
+                };
                 return RunResult {
                     result: match unavailable {
                         Some(reason) => Err(reason),

@@ -26,7 +26,9 @@ use crate::kafka::{
 use rdkafka::ClientConfig;
 
 pub use cluster::{all_groups, topics_read_by};
-pub use preflight::{auto_create_topic, group_rights, topic_rights, topics_matching};
+pub use preflight::{
+    auto_create_topic, group_rights, topic_rights, topics_matching, transaction_log_error,
+};
 pub use rewrite::{NotRewritten, Rewrite};
 pub use scan::fetch_topic_id;
 pub use sender::Sender;

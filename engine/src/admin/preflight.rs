@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::request::{CLUSTER, GROUP};
 use super::{Group, GroupError};
 use crate::api::subscription::Subscription;
-use crate::kafka::{AdminClient, Rights};
+use crate::kafka::{AdminClient, Diagnosis, InternalTopic, Rights};
 #[cfg(feature = "serde")]
 use crate::kafka::{
     ClientError, GroupClient, TopicPartition,
@@ -97,6 +97,17 @@ pub fn topic_rights(group: &Group, topic: &str) -> Result<Option<Rights>, GroupE
     group.query(CLUSTER, "the topic's ACLs", move |admin, remaining| {
         admin.topic_rights(&topic, remaining)
     })
+}
+
+/// Returns why the brokers can't have a transaction coordinator, if that is certain. It initializes no transactional id.
+pub fn transaction_log_error(group: &Group) -> Option<String> {
+    let diagnosis = group.query(CLUSTER, "the transaction log", |admin, remaining| {
+        admin.diagnose(InternalTopic::Transactions, remaining)
+    });
+    match diagnosis {
+        Ok(Some(Diagnosis::Certain(error))) => Some(error.to_string()),
+        _ => None,
+    }
 }
 
 /// Lets the broker create a missing topic, if the client has `allow.auto.create.topics`.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::RecvTimeoutError;
 
 use super::{Group, GroupError};
-use crate::kafka::{AdminClient, ClientError, client_thread};
+use crate::kafka::{AdminClient, ClientError, Diagnosis, InternalTopic, client_thread};
 
 /// What a request is about. A client without ACLs for the group can still query the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +30,9 @@ const ERROR_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a response may still arrive after an auth error. Another broker may accept this client, or the group's ACLs
 /// may have been granted since.
 const AUTH_ERROR_GRACE: Duration = Duration::from_secs(3);
+
+/// The max timeout of each request that looks for the cause of a missing coordinator.
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Group {
     /// Sends a request, retrying until it gets a response or times out. A coordinator that is moving or loading rejects
@@ -85,6 +88,16 @@ impl Group {
                 about,
                 error: auth_error,
             },
+            // The brokers respond, so their addresses are not at fault.
+            _ if error.is_coordinator_missing() => {
+                let timeout = self.timeout.min(DIAGNOSIS_TIMEOUT);
+                match self.admin.diagnose(InternalTopic::Offsets, timeout) {
+                    Ok(Some(Diagnosis::Certain(cause) | Diagnosis::Possible(cause))) => {
+                        self.error_for(about, cause)
+                    }
+                    Ok(None) | Err(_) => self.error_for(about, error),
+                }
+            }
             _ => self.error_for(about, error),
         }
     }
@@ -109,15 +122,24 @@ fn retry<T>(
 ) -> Result<T, ClientError> {
     let deadline = Instant::now() + timeout;
     let mut remaining = timeout;
+    let mut missing_coordinator: Option<ClientError> = None;
     loop {
         let error = match request(remaining) {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
+        // An attempt with so little time may not get the response of the one before.
+        let earlier = missing_coordinator
+            .take()
+            .filter(|_| remaining <= 2 * RETRY_BACKOFF);
         remaining = deadline.saturating_duration_since(Instant::now());
-        if !error.is_transient() || remaining <= RETRY_BACKOFF {
+        if !error.is_transient() {
             return Err(error);
         }
+        if remaining <= RETRY_BACKOFF {
+            return Err(earlier.unwrap_or(error));
+        }
+        missing_coordinator = error.is_coordinator_missing().then_some(error);
         thread::sleep(RETRY_BACKOFF);
         remaining -= RETRY_BACKOFF;
     }

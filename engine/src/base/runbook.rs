@@ -28,6 +28,8 @@ anchors! {
     LEASE_EXPIRED = "lease-expired";
     /// No broker is reachable.
     BROKERS_DOWN = "brokers-down";
+    /// The brokers can't create the topic of the group or transaction coordinators.
+    NO_COORDINATOR = "no-coordinator";
     /// A circuit breaker is open, so only probes run.
     CIRCUIT_OPEN = "circuit-open";
     /// The engine is stopping, or did not leave its group in time.

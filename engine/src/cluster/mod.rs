@@ -32,7 +32,9 @@ use self::jobs::catch_up::Read;
 use self::jobs::causal::{CausalQuery, CausalResponse};
 use self::jobs::commits::{CommitJob, KeepAliveJob, Transacted, TransactionJob};
 use self::jobs::restore::{RestoreJob, RestoreResponse};
-use self::jobs::topics::{AuditResult, EndOffsets, TopicIdsFetched, TopicQuery, TopicsListed};
+use self::jobs::topics::{
+    AuditResult, EndOffsets, RequiredTopic, TopicFinding, TopicIdsFetched, TopicQuery, TopicsListed,
+};
 use self::jobs::writes::{Job, SendJob, WriterReply};
 use self::retention::Retention;
 use crate::api::hooks::Preparers;
@@ -220,6 +222,8 @@ pub(crate) enum Response {
     TopicsListed(TopicsListed),
     /// The ids of topics.
     TopicIdsFetched(TopicIdsFetched),
+    /// Whether a topic that the member does not read exists.
+    TopicChecked(RequiredTopic, TopicFinding),
     /// The number of partitions of all subscribed topics; `None` if no broker responded.
     PartitionsCounted(Option<usize>),
     /// The log end offsets of the partitions whose leaders responded.

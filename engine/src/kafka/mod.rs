@@ -28,6 +28,7 @@
 //! - `errors`: error classification; `advice`: hints in error messages; `statistics` and `log`: librdkafka's statistics
 //!   and log; `responses`: the sizes and round trips of responses
 //! - `assignor`: the assignor for co-partitioned topics; `close`: client shutdown; `bootstrap`: a client without brokers
+//! - `topic_creation`: whether the brokers will create a missing topic
 //! - `scope`: the threads that use an engine's clients; `tls`: renewed certificates; `unresponsive`: brokers to try last
 //!
 //! Four rules, each learned from a bug:
@@ -67,6 +68,7 @@ pub(crate) mod tests;
 mod tls;
 mod token;
 pub(crate) mod token_refresh;
+mod topic_creation;
 mod transactions;
 mod unresponsive;
 
@@ -115,6 +117,7 @@ pub(crate) use source::{FetchStats, Source, SourceConfig, SourceEvent, Start, St
 pub(crate) use tls::watch_inlined_file;
 pub use token::OauthToken;
 pub(crate) use token::{TokenProvider, token_provider};
+pub(crate) use topic_creation::{Diagnosis, InternalTopic};
 pub(crate) use transactions::{OffsetsFailure, StepError, TransactionMember};
 
 /// Returns a property's value for logging, with secrets redacted.

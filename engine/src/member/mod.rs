@@ -387,8 +387,14 @@ impl<C: Cluster> Member<C> {
         }
         self.records
             .update_group_share(&mut self.cluster, &self.cx, now);
+        if self.membership.was_ever_assigned() {
+            self.topics.required_mut().on_assigned();
+        }
         if !self.shutdown.is_in_progress() {
             self.health.query_logs(&mut self.cluster, &self.cx, now);
+            self.topics
+                .required_mut()
+                .check_if_due(&mut self.cluster, now);
         }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);

@@ -66,6 +66,11 @@ impl<C: Cluster> Member<C> {
             }
             Response::TopicsListed(response) => self.on_topic_list(response, now),
             Response::TopicIdsFetched(response) => self.on_topic_ids(&response, now),
+            Response::TopicChecked(topic, finding) => {
+                if let Some(error) = self.topics.required_mut().on_response(&topic, finding, now) {
+                    self.on_client_error(error, None, now);
+                }
+            }
             Response::PartitionsCounted(total) => self.records.on_partitions_counted(total, now),
             Response::RetentionFetched(topic, retention) => {
                 self.topics.settings_mut().on_response(&topic, retention);
@@ -154,6 +159,7 @@ impl<C: Cluster> Member<C> {
     }
 
     fn on_transaction_response(&mut self, mut response: Transacted, now: Timestamp) {
+        self.topics.required_mut().on_transaction(&response, now);
         let finished = &response.end.finished;
         self.writes
             .end_commit_span(&self.cx, finished, &response.end.staged);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keyway_core::Timestamp;
 
 use crate::api::subscription::Match;
-use crate::kafka::{TopicIdentity, TopicPartition};
+use crate::kafka::{ClientError, InternalTopic, TopicIdentity, TopicPartition};
 
 /// A topic metadata query.
 #[derive(Debug)]
@@ -37,6 +37,38 @@ pub(crate) enum TopicQuery {
         topics: Vec<Arc<str>>,
         requested_at: Timestamp,
     },
+    /// Checks that a topic exists, or will be created when it is needed. Creates none.
+    Required {
+        topic: RequiredTopic,
+        /// True if the previous check found it missing.
+        was_missing: bool,
+    },
+}
+
+/// A topic that the member needs and does not read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RequiredTopic {
+    Internal(InternalTopic),
+}
+
+impl RequiredTopic {
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Internal(topic) => topic.name(),
+        }
+    }
+}
+
+/// The response to [`TopicQuery::Required`].
+#[derive(Debug)]
+pub(crate) enum TopicFinding {
+    /// Nothing suggests that it will be missing when it is needed.
+    Fine,
+    /// It does not exist, and the brokers won't create it.
+    Missing(ClientError),
+    /// That may be so, but the brokers don't show this client enough.
+    Suspected(ClientError),
+    NoResponse,
 }
 
 /// The response to [`TopicQuery::Topics`].

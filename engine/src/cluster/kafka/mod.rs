@@ -5,6 +5,7 @@
 //!
 //! - `restore`: where an assigned partition starts
 //! - `topic_query`: which topics exist, and their ids
+//! - `required_topics`: whether those exist that the member needs and does not read
 //! - `commits`: offsets, with or without a transaction
 //! - `writer`: outputs and dead letters
 //! - `sends`: outputs without an input record
@@ -21,6 +22,7 @@ pub(crate) mod commits;
 mod fencing_tests;
 mod idle;
 mod prepare;
+mod required_topics;
 pub(crate) mod restore;
 pub(crate) mod sends;
 pub(crate) mod spawn;
@@ -41,6 +43,7 @@ use self::catch_up::CatchUpConsumer;
 use self::causal::reader::CausalReader;
 use self::commits::{CommitWork, Committer, ReadBack, Transactor, TransactorState};
 use self::prepare::PreparingThreads;
+use self::required_topics::TopicChecker;
 use self::restore::{EpochCheck, RestorePolicy, Restorer};
 use self::sends::Sends;
 use self::spawn::LazyThread;
@@ -127,6 +130,7 @@ impl KafkaThreads<'_> {
             subscription: Arc::clone(&self.settings.subscription),
             config: self.settings.user_client.clone(),
             tokens: token_source.clone(),
+            checker: TopicChecker::new(self.settings, self.group.clone(), token_source.clone()),
             lister: None,
             coordinator: Default::default(),
             suggestions: Default::default(),

@@ -11,6 +11,7 @@ use crossbeam_channel::Receiver;
 use rdkafka::ClientConfig;
 
 use super::idle::next_job;
+use super::required_topics::TopicChecker;
 use crate::admin::TokenSource;
 use crate::api::subscription::{Subscription, nearest_topic};
 use crate::base::replies::Replies;
@@ -54,6 +55,7 @@ pub(crate) struct TopicFetcher {
     /// The application's client properties.
     pub(crate) config: ClientConfig,
     pub(crate) tokens: Option<TokenSource>,
+    pub(crate) checker: TopicChecker,
     /// The client for listings and audits, and when it was last used.
     pub(crate) lister: Option<(AdminClient, Instant)>,
     pub(crate) coordinator: Coordinator,
@@ -95,6 +97,10 @@ impl TopicFetcher {
                         }
                     });
                     Response::Audited(round, result)
+                }
+                TopicQuery::Required { topic, was_missing } => {
+                    self.checker.start(topic, was_missing, &self.responses);
+                    continue;
                 }
                 TopicQuery::Retention(topic) => {
                     let configs = self.group.topic_settings(&topic, self.timeout());

@@ -31,6 +31,7 @@ impl<C> SnapshotBuilder<'_, C> {
             parts.find_map(|part| (part.slot == slot).then_some(part.next))
         };
         not_ready.extend(latched.reasons(position, now));
+        not_ready.extend(view.topics.required().not_ready(now));
         let output_errors = view
             .writes
             .output_errors(now)

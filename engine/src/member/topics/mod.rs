@@ -10,6 +10,7 @@
 mod cluster_id;
 mod initial_metadata;
 mod recreated;
+mod required;
 mod settings;
 mod subscriber;
 mod topic_ids;
@@ -21,6 +22,7 @@ use keyway_offsets::Offset;
 
 use self::initial_metadata::InitialMetadata;
 use self::recreated::FirstFetches;
+use self::required::RequiredTopics;
 pub(super) use self::settings::TopicSettings;
 pub(crate) use self::subscriber::RefreshSchedule;
 use self::subscriber::Subscriber;
@@ -42,6 +44,7 @@ pub(crate) struct Topics {
     ids: TopicIds,
     settings: TopicSettings,
     first_fetches: FirstFetches,
+    required: RequiredTopics,
 }
 
 impl Topics {
@@ -54,6 +57,7 @@ impl Topics {
             ids: TopicIds::default(),
             settings: TopicSettings::default(),
             first_fetches: FirstFetches::default(),
+            required: RequiredTopics::new(settings),
         }
     }
 
@@ -75,6 +79,14 @@ impl Topics {
 
     pub(crate) fn settings_mut(&mut self) -> &mut TopicSettings {
         &mut self.settings
+    }
+
+    pub(crate) fn required(&self) -> &RequiredTopics {
+        &self.required
+    }
+
+    pub(crate) fn required_mut(&mut self) -> &mut RequiredTopics {
+        &mut self.required
     }
 
     /// Requests the existing topics and committed offsets. Only the first call has an effect.

@@ -14,7 +14,8 @@ use crate::cluster::jobs::causal::{
     CausalQuery, CausalResponse, GroupSnapshot, foreign_map, name_of,
 };
 use crate::cluster::jobs::topics::{
-    AuditResult, EndOffsets, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
+    AuditResult, EndOffsets, FoundTopics, GroupOwners, TopicFinding, TopicIdsFetched, TopicQuery,
+    TopicsListed,
 };
 use crate::cluster::retention::Retention;
 use crate::cluster::{Cluster, Response};
@@ -56,6 +57,7 @@ impl MemoryCluster {
                     }),
                 )
             }
+            TopicQuery::Required { topic, .. } => Response::TopicChecked(topic, TopicFinding::Fine),
             TopicQuery::Retention(topic) => {
                 let retention = Retention {
                     is_compacted: Some(false),

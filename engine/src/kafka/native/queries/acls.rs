@@ -1,4 +1,4 @@
-//! Queries for authorized operations and topic configs. None of them changes anything or creates a topic.
+//! Queries for authorized operations and configs. None of them changes anything or creates a topic.
 
 use std::collections::HashMap;
 use std::ptr;
@@ -10,7 +10,13 @@ use rdkafka_sys::rd_kafka_AclOperation_t::{
 };
 use rdkafka_sys::{self as sys, rd_kafka_ResourceType_t, rd_kafka_admin_op_t};
 
-use super::{Client, Failure, Options, Queue, TOPIC_DENIED, array, describe_topics, raw};
+use super::{
+    Client, Event, Failure, Options, Queue, TOPIC_DENIED, array, describe_topics, raw,
+    wait_for_result,
+};
+
+const DESCRIBE_CONFIGS: rd_kafka_admin_op_t =
+    rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
 
 const NO_TOPIC: i32 = sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART as i32;
 
@@ -111,45 +117,81 @@ impl Client {
         topic: &str,
         timeout: Duration,
     ) -> Result<HashMap<String, String>, Failure> {
-        let name = raw::c_string(topic)?;
-        let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
-        let (client, queue) = (self.handle(), Queue::new(self));
+        let queue = Queue::new(self);
+        let kind = rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
+        let send = |options: &Options| self.send_describe_configs(kind, topic, options, &queue);
+        // SAFETY: a live client and its queue.
+        let event = unsafe {
+            self.any_broker.request(
+                self.handle(),
+                &queue,
+                DESCRIBE_CONFIGS,
+                topic,
+                timeout,
+                send,
+            )
+        }?;
+        Ok(read_configs(&event))
+    }
+
+    /// Returns a broker's configs by name; none if it does not show them to this client.
+    pub(crate) fn broker_settings(
+        &self,
+        broker: i32,
+        timeout: Duration,
+    ) -> Result<HashMap<String, String>, Failure> {
+        let options = Options::new(self, DESCRIBE_CONFIGS, timeout)?;
+        let queue = Queue::new(self);
+        // librdkafka sends the request to the broker that the resource names.
+        let kind = rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_BROKER;
+        self.send_describe_configs(kind, &broker.to_string(), &options, &queue)?;
+        let event = wait_for_result(&queue, timeout)?;
+        Ok(read_configs(&event))
+    }
+
+    fn send_describe_configs(
+        &self,
+        kind: rd_kafka_ResourceType_t,
+        name: &str,
+        options: &Options,
+        queue: &Queue,
+    ) -> Result<(), Failure> {
+        let name = raw::c_string(name)?;
         // SAFETY: live client, C string, options and queue. The resource is not null, is copied, and is destroyed once.
-        let send = |options: &Options| unsafe {
-            let kind = rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
+        unsafe {
             let mut resource = sys::rd_kafka_ConfigResource_new(kind, name.as_ptr());
             if resource.is_null() {
                 return Err(Failure::invalid("a topic without a name"));
             }
-            let (options, queue) = (options.0.as_ptr(), queue.0.as_ptr());
+            let (client, options, queue) = (self.handle(), options.0.as_ptr(), queue.0.as_ptr());
             sys::rd_kafka_DescribeConfigs(client, ptr::from_mut(&mut resource), 1, options, queue);
             sys::rd_kafka_ConfigResource_destroy(resource);
-            Ok(())
-        };
-        // SAFETY: a live client and its queue. The result and all that it points to belong to the event, which lives to
-        // the end.
-        unsafe {
-            let event = self
-                .any_broker
-                .request(client, &queue, operation, topic, timeout, send)?;
-            let result = sys::rd_kafka_event_DescribeConfigs_result(event.0.as_ptr());
-            if result.is_null() {
-                return Ok(HashMap::new());
-            }
-            let mut count = 0;
-            let resources = sys::rd_kafka_DescribeConfigs_result_resources(result, &mut count);
-            let Some(&resource) = array(resources.cast_const(), count).first() else {
-                return Ok(HashMap::new());
-            };
-            // A resource with an error has no entries.
-            let entries = sys::rd_kafka_ConfigResource_configs(resource, &mut count);
-            let entries = array(entries.cast_const(), count)
-                .iter()
-                .filter_map(|&entry| {
-                    let name = raw::owned(sys::rd_kafka_ConfigEntry_name(entry))?;
-                    Some((name, raw::owned(sys::rd_kafka_ConfigEntry_value(entry))?))
-                });
-            Ok(entries.collect())
         }
+        Ok(())
+    }
+}
+
+/// Returns the configs of a response's first resource.
+fn read_configs(event: &Event) -> HashMap<String, String> {
+    // SAFETY: the result and all that it points to belong to the event, which lives to the end.
+    unsafe {
+        let result = sys::rd_kafka_event_DescribeConfigs_result(event.0.as_ptr());
+        if result.is_null() {
+            return HashMap::new();
+        }
+        let mut count = 0;
+        let resources = sys::rd_kafka_DescribeConfigs_result_resources(result, &mut count);
+        let Some(&resource) = array(resources.cast_const(), count).first() else {
+            return HashMap::new();
+        };
+        // A resource with an error has no entries.
+        let entries = sys::rd_kafka_ConfigResource_configs(resource, &mut count);
+        let entries = array(entries.cast_const(), count)
+            .iter()
+            .filter_map(|&entry| {
+                let name = raw::owned(sys::rd_kafka_ConfigEntry_name(entry))?;
+                Some((name, raw::owned(sys::rd_kafka_ConfigEntry_value(entry))?))
+            });
+        entries.collect()
     }
 }
