@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use keyway::{Builder, CommitMode, Engine, Keyway, Outcome, Record, Status};
-use keyway_tests::cluster::{Cluster, Config};
+use keyway::{
+    Builder, CommitMode, DeadLetters, Engine, Keyway, Outcome, Record, Status, TroubleKind,
+};
+use keyway_tests::cluster::{self, Cluster, Config};
 use keyway_tests::command::run_json;
 use keyway_tests::world::WAIT_TIMEOUT;
 use keyway_tests::{telemetry, wait};
@@ -72,4 +74,73 @@ fn offsets_replication_factor_is_named() {
 #[test]
 fn transaction_replication_factor_is_named() {
     assert_setting_is_named("transaction.state.log.replication.factor", true);
+}
+
+/// Returns the dead-letter topics that the status reports.
+fn blocked(status: &Status) -> Vec<&str> {
+    let troubles = status.troubles.iter();
+    let blocked = troubles.filter(|it| it.kind == TroubleKind::DeadLettersBlocked);
+    blocked.filter_map(|it| it.topic.as_deref()).collect()
+}
+
+/// The producer may ask for the topic, but these brokers create none.
+#[test]
+fn missing_dlq_is_reported_until_created() {
+    telemetry::keep();
+    let cluster = Cluster::strict();
+    let dead = cluster.unique("dead");
+    let (engine, _) = start(cluster, |builder| {
+        builder
+            .property("allow.auto.create.topics", "true")
+            .dead_letters(DeadLetters::headers(&dead))
+    });
+    until(&engine, |status| {
+        blocked(status) == [dead.as_str()] && status.health.is_ready()
+    });
+    let lines = telemetry::logged(&["the dead-letter topic does not exist", &dead]);
+    assert_eq!(lines.len(), 1, "{lines:?}");
+
+    cluster.create_topic(&dead, 1, &[]);
+    until(&engine, |status| blocked(status).is_empty());
+    engine.stop(WAIT_TIMEOUT);
+    engine.wait().expect("a graceful shutdown");
+}
+
+#[test]
+fn dlq_is_looked_for_in_the_output_cluster() {
+    let (own, other) = (Cluster::start(), Cluster::strict());
+    let dead = own.unique("dead");
+    own.create_topic(&dead, 1, &[]);
+    let (engine, _) = start(own, |builder| {
+        builder
+            .write_to(cluster::client(other.bootstrap()))
+            .dead_letters(DeadLetters::headers(&dead))
+    });
+    until(&engine, |status| blocked(status) == [dead.as_str()]);
+    other.create_topic(&dead, 1, &[]);
+    until(&engine, |status| blocked(status).is_empty());
+    engine.stop(WAIT_TIMEOUT);
+    engine.wait().expect("a graceful shutdown");
+}
+
+/// The second member's producer does not ask for the creation. Its report shows that the first has not created the topic.
+#[test]
+fn auto_created_dlq_raises_no_alarm() {
+    let cluster = Cluster::start();
+    let dead = cluster.unique("dead");
+    let engines = ["true", "false"].map(|allows| {
+        let (engine, _) = start(cluster, |builder| {
+            builder
+                .property("allow.auto.create.topics", allows)
+                .dead_letters(DeadLetters::headers(&dead))
+        });
+        until(&engine, |status| status.health.is_ready());
+        engine
+    });
+    until(&engines[1], |status| blocked(status) == [dead.as_str()]);
+    assert!(blocked(&engines[0].status()).is_empty());
+    for engine in engines {
+        engine.stop(WAIT_TIMEOUT);
+        engine.wait().expect("a graceful shutdown");
+    }
 }

@@ -137,6 +137,23 @@ impl AdminClient {
         Ok(topic.diagnose(exists.is_some(), brokers.len(), factor))
     }
 
+    /// Returns the brokers' `auto.create.topics.enable`; `None` if they don't show it to this client.
+    ///
+    /// # Errors
+    /// When one of its requests gets no response within `timeout`.
+    pub(crate) fn auto_creates_topics(
+        &self,
+        timeout: Duration,
+    ) -> Result<Option<bool>, ClientError> {
+        let brokers = self.broker_ids(timeout)?;
+        if self.group().is_mock_cluster() {
+            return Ok(Some(true));
+        }
+        let settings = self.broker_settings(&brokers, timeout)?;
+        let value = settings.get("auto.create.topics.enable");
+        Ok(value.and_then(|it| it.parse().ok()))
+    }
+
     /// Returns the settings of the first of these brokers; none without the DescribeConfigs ACL for the cluster.
     fn broker_settings(
         &self,

@@ -49,12 +49,14 @@ pub(crate) enum TopicQuery {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequiredTopic {
     Internal(InternalTopic),
+    DeadLetters(Arc<str>),
 }
 
 impl RequiredTopic {
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Internal(topic) => topic.name(),
+            Self::DeadLetters(topic) => topic,
         }
     }
 }

@@ -30,6 +30,8 @@ pub(crate) struct TopicChecker {
     /// The application's client properties.
     config: ClientConfig,
     tokens: Option<TokenSource>,
+    /// The properties of the cluster that gets the dead letters, if that is another one.
+    output_cluster: Option<ClientConfig>,
 }
 
 impl TopicChecker {
@@ -42,6 +44,7 @@ impl TopicChecker {
             member,
             config: settings.user_client.clone(),
             tokens,
+            output_cluster: settings.output_cluster.as_ref().map(|it| it.client.clone()),
         }
     }
 
@@ -53,7 +56,9 @@ impl TopicChecker {
         responses: &Replies<Response>,
     ) {
         // The mock broker needs no internal topics, and creates others on demand.
-        if self.member.is_mock_cluster() {
+        let is_elsewhere =
+            matches!(topic, RequiredTopic::DeadLetters(_)) && self.output_cluster.is_some();
+        if self.member.is_mock_cluster() && !is_elsewhere {
             responses.send(Response::TopicChecked(topic, TopicFinding::Fine));
             return;
         }
@@ -61,6 +66,7 @@ impl TopicChecker {
         let check = client_thread(move || {
             let finding = match &checked {
                 RequiredTopic::Internal(topic) => checker.check_internal(*topic, was_missing),
+                RequiredTopic::DeadLetters(topic) => checker.check_dead_letters(topic, was_missing),
             };
             let finding = finding.unwrap_or_else(|error| {
                 tracing::debug!(topic = checked.name(), %error, "could not check whether the topic exists");
@@ -96,6 +102,40 @@ impl TopicChecker {
                 Err(cause) if cause.is_transient() => TopicFinding::NoResponse,
                 _ => TopicFinding::Fine,
             },
+        })
+    }
+
+    fn check_dead_letters(
+        &self,
+        topic: &str,
+        was_missing: bool,
+    ) -> Result<TopicFinding, ClientError> {
+        let other = self.output_cluster.as_ref();
+        let other_admin = other.map(|config| open(config, None, topic)).transpose()?;
+        let exists = match &other_admin {
+            Some(admin) => admin.group().topic_exists(topic, self.timeout())?,
+            None => self.exists(topic)?,
+        };
+        if exists != Some(false) {
+            return Ok(TopicFinding::Fine);
+        }
+        // Unlike a consumer, a producer asks for the creation by default.
+        let producer = other.unwrap_or(&self.config);
+        let asks = producer.get(AUTO_CREATE).is_none() || may_create_topics(producer);
+        let is_created = if asks && !was_missing {
+            let admin = match other_admin {
+                Some(admin) => admin,
+                None => open(&self.config, self.tokens.clone(), topic)?,
+            };
+            admin.auto_creates_topics(self.timeout())?
+        } else {
+            Some(false)
+        };
+        let error = ClientError::missing_topic(topic);
+        Ok(match is_created {
+            Some(true) => TopicFinding::Fine,
+            Some(false) => TopicFinding::Missing(error),
+            None => TopicFinding::Suspected(error),
         })
     }
 

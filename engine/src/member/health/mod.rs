@@ -398,6 +398,10 @@ impl HealthMonitor {
         of_topics.extend_from_slice(view.overdue_acks);
         of_topics.extend(self.fetch_states.troubles(&status, now));
         of_topics.extend(view.membership.unowned_troubles(now));
+        // A failed write has its own problem, which also counts the waiting records.
+        if status.dead_letter_error.is_none() {
+            of_topics.extend(view.topics.required().troubles(now));
+        }
         of_topics.extend(view.causal.iter().flat_map(|causal| causal.troubles(now)));
         of_topics.extend(view.stages.merge_troubles(view.core, cx, now));
         of_topics.extend(

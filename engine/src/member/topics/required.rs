@@ -13,6 +13,7 @@ use crate::cluster::jobs::topics::{RequiredTopic, TopicFinding, TopicQuery};
 use crate::config::resolved::Settings;
 use crate::kafka::{ClientError, InternalTopic};
 use crate::status::health::NotReady;
+use crate::status::snapshot::{Trouble, TroubleKind};
 
 const OFFSETS: RequiredTopic = RequiredTopic::Internal(InternalTopic::Offsets);
 const TRANSACTIONS: RequiredTopic = RequiredTopic::Internal(InternalTopic::Transactions);
@@ -51,6 +52,16 @@ impl RequiredTopics {
         if settings.commit.transactional {
             topics.push(TRANSACTIONS);
         }
+        for letters in settings
+            .routes
+            .iter()
+            .filter_map(|route| route.dead_letters.as_ref())
+        {
+            let topic = RequiredTopic::DeadLetters(letters.topic().into());
+            if !topics.contains(&topic) {
+                topics.push(topic);
+            }
+        }
         Self::of(topics)
     }
 
@@ -83,6 +94,7 @@ impl RequiredTopics {
         for watch in &mut self.watches {
             watch.due_at = Some(match watch.topic {
                 RequiredTopic::Internal(_) => now.after(COORDINATOR_GRACE),
+                RequiredTopic::DeadLetters(_) => now,
             });
             if watch.topic == OFFSETS {
                 watch.awaited_since = Some(now);
@@ -121,6 +133,14 @@ impl RequiredTopics {
             TopicFinding::Fine => self.end_watch(topic),
             TopicFinding::NoResponse => watch.due_at = Some(now.after(RETRY_DELAY)),
             TopicFinding::Missing(error) => watch.record_missing(error, now),
+            TopicFinding::Suspected(_) if matches!(topic, RequiredTopic::DeadLetters(_)) => {
+                tracing::warn!(
+                    topic = topic.name(),
+                    runbook = runbook::DEAD_LETTERS_BLOCKED,
+                    "the dead-letter topic does not exist yet: create it, unless the brokers auto-create topics"
+                );
+                self.end_watch(topic);
+            }
             TopicFinding::Suspected(error) => {
                 watch.missing = None;
                 let reported_at = watch
@@ -182,6 +202,18 @@ impl RequiredTopics {
             })
         })
     }
+
+    /// Returns a problem for each missing dead-letter topic. The member stays ready, since no record waits for it yet.
+    pub(crate) fn troubles(&self, now: Timestamp) -> impl Iterator<Item = Trouble> {
+        self.watches.iter().filter_map(move |watch| {
+            let (error, since) = watch.missing.as_ref()?;
+            matches!(watch.topic, RequiredTopic::DeadLetters(_)).then(|| Trouble {
+                topic: Some(watch.topic.name().into()),
+                behind: Some(0),
+                ..Trouble::new(TroubleKind::DeadLettersBlocked, now.since(*since)).with_error(error)
+            })
+        })
+    }
 }
 
 impl Watch {
@@ -194,6 +226,11 @@ impl Watch {
                 %error,
                 runbook = runbook::NO_COORDINATOR,
                 "the brokers can't create an internal topic: waiting for it"
+            ),
+            RequiredTopic::DeadLetters(topic) => tracing::error!(
+                topic = &**topic,
+                runbook = runbook::DEAD_LETTERS_BLOCKED,
+                "the dead-letter topic does not exist: create it, or each record that is given up blocks its key"
             ),
         }
         self.missing = Some((error, since.unwrap_or(now)));
@@ -255,5 +292,23 @@ mod tests {
                 .is_none()
         );
         assert!(idle.due_query(at(999)).is_none());
+    }
+
+    #[test]
+    fn missing_dlq_is_a_trouble_until_it_exists() {
+        let topic = RequiredTopic::DeadLetters("dead".into());
+        let mut required = started(topic.clone());
+        assert!(required.due_query(at(0)).is_some());
+        for finding in [missing(), TopicFinding::NoResponse] {
+            required.on_response(&topic, finding, at(1));
+            assert_eq!(required.troubles(at(1)).count(), 1);
+            assert_eq!(required.not_ready(at(1)).count(), 0);
+        }
+        required.on_response(&topic, TopicFinding::Fine, at(40));
+        assert_eq!(required.troubles(at(40)).count(), 0);
+
+        let mut unsure = started(topic.clone());
+        assert!(unsure.on_response(&topic, suspected(), at(60)).is_none());
+        assert_eq!(unsure.troubles(at(60)).count(), 0);
     }
 }

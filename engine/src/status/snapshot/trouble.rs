@@ -80,7 +80,7 @@ pub enum TroubleKind {
     NotFetched,
     /// A producer's transaction has hidden the later records of these partitions for 75 s.
     OpenTransaction,
-    /// Dead letters can't be written.
+    /// Dead letters can't be written, or their topic is missing.
     DeadLettersBlocked,
     /// A topic rejects outputs.
     OutputsRefused,

@@ -133,8 +133,8 @@ const TROUBLES = {
   }),
   dead_letters_blocked: trouble => ({
     title: "Dead letters can't be written",
-    facts: `Waiting: ${count(trouble.behind, "dead letter")}, and the keys behind them.`,
-    next: "The writes are retried. No record is lost.",
+    facts: trouble.behind ? `Waiting: ${count(trouble.behind, "dead letter")}, and the keys behind them.` : "No dead letter waits yet.",
+    next: trouble.behind ? "The writes are retried. No record is lost." : "A record that is given up will block its key.",
     advice: "Create the dead-letter topic, grant WRITE on it, or raise its max.message.bytes.",
   }),
   outputs_refused: () => ({
