@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyway::{
     Assigned, Builder, ClientError, CommitMode, DeniedWhat, Health, Keyway, NotReady, Outcome,
-    Output, Record, Retry, RiderState, StartAt, StopReason,
+    Output, Record, Retry, RiderState, StartAt,
 };
 use keyway_tests::cluster::{Cluster, Config, PROTECTED, READER, Resource};
 use keyway_tests::command::{keyway, run_json};

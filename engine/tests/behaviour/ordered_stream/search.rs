@@ -14,8 +14,7 @@ use futures_util::FutureExt as _;
 use keyway::__private::test_kit;
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{
-    Ack, BatchOutcome, Builder, DeadLetters, Exhausted, Failure, Flush, Outcome, Record,
-    RecordStream, Retry,
+    Ack, BatchOutcome, Builder, DeadLetters, Exhausted, Failure, Flush, Record, RecordStream, Retry,
 };
 
 use super::scenario::{Input, STEP, Scenario};
