@@ -42,9 +42,13 @@ async fn handle(record: Record) -> Outcome {
 struct Count(u64);
 
 impl Count {
-    fn of(rider: &Rider) -> Self {
-        let bytes = rider.bytes().and_then(|bytes| bytes.try_into().ok());
-        Self(bytes.map_or(0, u64::from_be_bytes))
+    /// An error stops the member, and leaves the commit as it is.
+    fn of(rider: &Rider) -> Result<Self, Box<dyn Error>> {
+        match rider {
+            Rider::None => Ok(Self(0)),
+            Rider::Present(bytes) => Ok(Self(u64::from_be_bytes(bytes[..].try_into()?))),
+            _ => Err("the count is lost".into()),
+        }
     }
 }
 
@@ -63,9 +67,9 @@ impl RiderState for Count {
 /// Returns the count in each partition's rider, as the broker has it.
 fn committed_counts(cluster: &Cluster) -> Result<BTreeMap<i32, u64>, Box<dyn Error>> {
     let riders = cluster.committed_riders()?.into_iter();
-    Ok(riders
-        .map(|(partition, rider)| (partition, Count::of(&rider).0))
-        .collect())
+    riders
+        .map(|(partition, rider)| Count::of(&rider).map(|count| (partition, count.0)))
+        .collect()
 }
 
 /// Describes a partition's commit: a diagram of all its offsets, and the counts.

@@ -6,13 +6,13 @@ use crate::support::{COMMIT_INTERVAL, Fixture, at, map, pool};
 use keyway_core::{
     CommitAnswer, CommitReason, Missing, PartitionSlot, PlannedRider, RiderSource, Verdict,
 };
-use keyway_rider::{Rider, RiderState, StateCell, StateFault, Update};
+use keyway_rider::{CellState, Rider, StateCell, StateFault, Update};
 
 /// A rider state that sums the updates of all records.
 #[derive(Clone)]
 struct Sum(u64);
 
-impl RiderState for Sum {
+impl CellState for Sum {
     type Update = u64;
 
     fn apply(&mut self, update: &u64) {
@@ -20,8 +20,8 @@ impl RiderState for Sum {
         self.0 += update;
     }
 
-    fn encode(&self, _: usize) -> Option<Vec<u8>> {
-        Some(self.0.to_be_bytes().to_vec())
+    fn encode(&self, _: usize) -> Result<Option<Vec<u8>>, String> {
+        Ok(Some(self.0.to_be_bytes().to_vec()))
     }
 }
 
@@ -42,7 +42,7 @@ fn done_with(fixture: &mut Fixture, offset: i64, update: Update) {
 fn planned_sum(fixture: &Fixture) -> u64 {
     match &fixture.last_plan().partitions[0].rider {
         PlannedRider::State(state) => {
-            let bytes = state.encode(100).expect("a rider");
+            let bytes = state.encode(100).ok().flatten().expect("a rider");
             u64::from_be_bytes(bytes.try_into().expect("8 bytes"))
         }
         other => panic!("{other:?}"),

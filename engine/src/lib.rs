@@ -32,7 +32,7 @@
 //! | limit the rate or the concurrency | [`Rate`], [`Adaptive`], [`Limits`] |
 //! | isolate tenants from each other | [`Tenants`] |
 //! | produce records, at least once or exactly once | [`Output`], [`CommitMode`] |
-//! | store your own bytes with each commit | [`Builder::rider`], [`RiderContext`] |
+//! | store your own bytes with each commit | [`Builder::rider_state`], [`Builder::rider`], [`Record::rider`] |
 //! | order records across topics | [`Causal`] |
 //! | pause, resume or shut down gracefully | [`Engine`], [`Report`] |
 //! | monitor a consumer | [`Health`], [`Status`], [`Observer`], [`Tracing`], [`metrics`] |
@@ -97,7 +97,7 @@ pub mod __private {
 pub use keyway_causal::TopicId;
 pub use keyway_core::{Adaptive, Exhausted, LimitReason, Ordering};
 pub use keyway_offsets::KeySelector;
-pub use keyway_rider::{BadMetadata, MapFormat, Rider, RiderState, Update};
+pub use keyway_rider::{BadMetadata, MapFormat, Rider, Update};
 pub use rdkafka;
 pub use rdkafka::ClientConfig;
 
@@ -116,7 +116,7 @@ pub use api::outcome::{BatchOutcome, Outcome, Reason};
 pub use api::output::NotJson;
 pub use api::output::Output;
 pub use api::record::{Header, Record, UnreadableHeaders};
-pub use api::rider::{Assigned, RiderContext, RiderReason};
+pub use api::rider::{Assigned, IntoRiderState, RiderContext, RiderReason, RiderState};
 pub use api::stream::{Ack, Flush, RecordStream};
 pub use api::trace::Tracing;
 pub use cluster::start_error::StartError;

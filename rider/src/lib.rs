@@ -25,4 +25,4 @@ pub use metadata::{BadMetadata, Metadata, MetadataError, TextFormat, bound_of, r
 pub use rider::{InvalidRider, Rider, RiderBytes};
 pub use scrub::without_rider;
 pub use sections::Sections;
-pub use state::{RiderState, StateCell, StateFault, StateSnapshot, Update};
+pub use state::{CellState, StateCell, StateFault, StateSnapshot, Update};

@@ -1,7 +1,7 @@
 //! Per-partition state that advances with the committed offset: the second kind of rider.
 //!
 //! A rider supplier is called at commit time, and sees the application's state at that moment, which may be ahead of
-//! the commit's offset and map. A [`RiderState`] is updated with each completed record instead, so that rider, offset
+//! the commit's offset and map. A [`CellState`] is updated with each completed record instead, so that rider, offset
 //! and map are always consistent.
 
 use std::any::Any;
@@ -11,32 +11,30 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-/// The state of one partition, changed by the updates that handlers return.
-///
-/// [`apply`](Self::apply) runs on the member's thread, between two records, so it must be fast and must not block.
-/// [`encode`](Self::encode) runs on another thread, on a copy that is made at most once per commit. The commit waits for it.
-/// A panic in either stops the member, and leaves the last commit as it is.
-pub trait RiderState: Clone + Send + Sync + 'static {
+/// The state in a [`StateCell`]. The engine implements it around the application's `RiderState`.
+pub trait CellState: Clone + Send + Sync + 'static {
     /// The update that a handler returns with a finished record.
     type Update: Send + Sync + 'static;
 
-    /// Applies the update of a completed record. Records complete in any order. The committed state reflects each
-    /// update exactly once.
+    /// Applies the update of a completed record.
     fn apply(&mut self, update: &Self::Update);
 
-    /// Returns the state as a rider. `None` or no bytes mean that the state is empty, and remove the stored rider.
+    /// Applies a commit's context, whose type only the driver knows.
+    fn on_commit(&mut self, _context: &dyn Any) {}
+
+    /// Returns the state as a rider, or `None` if it is empty.
     ///
-    /// If the state does not fit into `max_bytes`, return it anyway. The commit then waits for a shorter hole map. A state
-    /// that fits beside none stops the member.
-    fn encode(&self, max_bytes: usize) -> Option<Vec<u8>>;
+    /// # Errors
+    /// If the state can't be encoded, with the reason.
+    fn encode(&self, max_bytes: usize) -> Result<Option<Vec<u8>>, String>;
 }
 
-/// A type-erased [`RiderState::Update`], passed from a handler to the state of the record's partition.
+/// A type-erased update, passed from a handler to the rider state of the record's partition.
 #[derive(Clone)]
 pub struct Update(Option<Arc<dyn Any + Send + Sync>>);
 
 impl Update {
-    /// Returns an update for a state whose [`RiderState::Update`] is `U`.
+    /// Returns an update for a state whose `Update` type is `U`.
     pub fn new<U: Send + Sync + 'static>(update: U) -> Self {
         Self(Some(Arc::new(update)))
     }
@@ -80,6 +78,9 @@ pub enum StateFault {
     /// `apply` panicked.
     #[error("`RiderState::apply` panicked")]
     Panicked,
+    /// `on_commit` panicked.
+    #[error("`RiderState::on_commit` panicked")]
+    CommitPanicked,
     /// The handler returned an update of the wrong type.
     #[error("the handler returned an update whose type is not `RiderState::Update`")]
     WrongType,
@@ -93,7 +94,7 @@ pub struct StateCell(Option<Box<dyn ErasedState>>);
 
 impl StateCell {
     /// Returns a cell that begins with `state`.
-    pub fn new<S: RiderState>(state: S) -> Self {
+    pub fn new<S: CellState>(state: S) -> Self {
         Self(Some(Box::new(Arc::new(state))))
     }
 
@@ -107,9 +108,28 @@ impl StateCell {
     /// # Errors
     /// If the update could not be applied. The state is lost then, since it would be wrong from that record on.
     pub fn apply(&mut self, update: &Update) -> Result<(), StateFault> {
+        self.change(StateFault::Panicked, |state| state.apply(update.get()))
+    }
+
+    /// Applies the context of a stored commit to the state.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    pub fn on_commit(&mut self, context: &dyn Any) -> Result<(), StateFault> {
+        self.change(StateFault::CommitPanicked, |state| {
+            state.on_commit(context);
+            Ok(())
+        })
+    }
+
+    fn change(
+        &mut self,
+        on_panic: StateFault,
+        change: impl FnOnce(&mut Box<dyn ErasedState>) -> Result<(), StateFault>,
+    ) -> Result<(), StateFault> {
         // Take the state out first, so that a panic can't leave it half updated.
         let mut cell = self.0.take().ok_or(StateFault::Lost)?;
-        let applied = catch_unwind(AssertUnwindSafe(|| cell.apply(update.get())));
+        let applied = catch_unwind(AssertUnwindSafe(|| change(&mut cell)));
         match applied {
             Ok(Ok(())) => {
                 self.0 = Some(cell);
@@ -122,7 +142,7 @@ impl StateCell {
             Err(panic) => {
                 drop_catching_panic(panic);
                 drop_catching_panic(cell);
-                Err(StateFault::Panicked)
+                Err(on_panic)
             }
         }
     }
@@ -172,8 +192,17 @@ pub struct StateSnapshot(Arc<dyn Snapshot>);
 impl StateSnapshot {
     /// Returns the state as a rider of at most `max_bytes` bytes. The application's result is not validated, and its
     /// panics are not caught.
-    pub fn encode(&self, max_bytes: usize) -> Option<Vec<u8>> {
+    ///
+    /// # Errors
+    /// As [`CellState::encode`].
+    pub fn encode(&self, max_bytes: usize) -> Result<Option<Vec<u8>>, String> {
         self.0.encode(max_bytes)
+    }
+
+    /// Returns a copy to which a commit's context is applied. The application's panics are not caught.
+    #[must_use]
+    pub fn for_commit(&self, context: &dyn Any) -> Self {
+        Self(self.0.for_commit(context))
     }
 }
 
@@ -194,20 +223,26 @@ impl Eq for StateSnapshot {}
 
 trait ErasedState: Send {
     fn apply(&mut self, update: &(dyn Any + Send + Sync)) -> Result<(), StateFault>;
+    fn on_commit(&mut self, context: &dyn Any);
     fn snapshot(&self) -> Arc<dyn Snapshot>;
     fn fork(&self) -> Box<dyn ErasedState>;
 }
 
 trait Snapshot: Send + Sync {
-    fn encode(&self, max_bytes: usize) -> Option<Vec<u8>>;
+    fn encode(&self, max_bytes: usize) -> Result<Option<Vec<u8>>, String>;
+    fn for_commit(&self, context: &dyn Any) -> Arc<dyn Snapshot>;
 }
 
-impl<S: RiderState> ErasedState for Arc<S> {
+impl<S: CellState> ErasedState for Arc<S> {
     fn apply(&mut self, update: &(dyn Any + Send + Sync)) -> Result<(), StateFault> {
         let update = update.downcast_ref().ok_or(StateFault::WrongType)?;
         // This copies the state only while a commit still uses the last snapshot.
         Arc::make_mut(self).apply(update);
         Ok(())
+    }
+
+    fn on_commit(&mut self, context: &dyn Any) {
+        CellState::on_commit(Arc::<S>::make_mut(self), context);
     }
 
     fn snapshot(&self) -> Arc<dyn Snapshot> {
@@ -219,8 +254,14 @@ impl<S: RiderState> ErasedState for Arc<S> {
     }
 }
 
-impl<S: RiderState> Snapshot for S {
-    fn encode(&self, max_bytes: usize) -> Option<Vec<u8>> {
-        RiderState::encode(self, max_bytes)
+impl<S: CellState> Snapshot for S {
+    fn encode(&self, max_bytes: usize) -> Result<Option<Vec<u8>>, String> {
+        CellState::encode(self, max_bytes)
+    }
+
+    fn for_commit(&self, context: &dyn Any) -> Arc<dyn Snapshot> {
+        let mut state = self.clone();
+        CellState::on_commit(&mut state, context);
+        Arc::new(state)
     }
 }

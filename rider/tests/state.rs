@@ -1,11 +1,11 @@
 //! Tests rider state that is updated by completed records.
 
-use keyway_rider::{RiderState, StateCell, StateFault, Update};
+use keyway_rider::{CellState, StateCell, StateFault, Update};
 
 #[derive(Clone)]
 struct Sum(u64);
 
-impl RiderState for Sum {
+impl CellState for Sum {
     type Update = u64;
 
     fn apply(&mut self, update: &u64) {
@@ -13,8 +13,8 @@ impl RiderState for Sum {
         self.0 += update;
     }
 
-    fn encode(&self, max_bytes: usize) -> Option<Vec<u8>> {
-        (max_bytes >= 8).then(|| self.0.to_be_bytes().to_vec())
+    fn encode(&self, max_bytes: usize) -> Result<Option<Vec<u8>>, String> {
+        Ok((max_bytes >= 8).then(|| self.0.to_be_bytes().to_vec()))
     }
 }
 
@@ -24,9 +24,9 @@ fn snapshot_ignores_later_updates() {
     let before = cell.snapshot().unwrap();
     cell.apply(&Update::new(2_u64)).unwrap();
     let after = cell.snapshot().unwrap();
-    assert_eq!(before.encode(8).unwrap(), 1_u64.to_be_bytes());
-    assert_eq!(after.encode(8).unwrap(), 3_u64.to_be_bytes());
-    assert_eq!(after.encode(7), None);
+    assert_eq!(before.encode(8).unwrap().unwrap(), 1_u64.to_be_bytes());
+    assert_eq!(after.encode(8).unwrap().unwrap(), 3_u64.to_be_bytes());
+    assert_eq!(after.encode(7), Ok(None));
 }
 
 #[test]
@@ -57,15 +57,15 @@ struct PanickingState {
     _bomb: std::sync::Arc<PanicsOnDrop>,
 }
 
-impl RiderState for PanickingState {
+impl CellState for PanickingState {
     type Update = PanicsOnDrop;
 
     fn apply(&mut self, _: &PanicsOnDrop) {
         std::panic::panic_any(PanicsOnDrop);
     }
 
-    fn encode(&self, _: usize) -> Option<Vec<u8>> {
-        None
+    fn encode(&self, _: usize) -> Result<Option<Vec<u8>>, String> {
+        Ok(None)
     }
 }
 

@@ -1,11 +1,13 @@
 //! Commits: when one is planned, its response, keep-alives, riders, and queries about what is committed.
 
+use std::any::Any;
+
 use keyway_offsets::{HoleMap, Offset, Progress};
 use keyway_rider::MapFormat;
 
 use super::Core;
 use crate::base::{
-    CommitAnswer, CommitFinished, CommitReason, Gate, KeepAlive, Mutant, PartitionAnswer,
+    Action, CommitAnswer, CommitFinished, CommitReason, Gate, KeepAlive, Mutant, PartitionAnswer,
     PartitionSlot, PlanId, Timestamp, mutated,
 };
 use crate::state::partition::{Partition, Phase};
@@ -216,6 +218,16 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.rewrite_rider(slot);
         }
         self.measure_map(slot, now);
+    }
+
+    /// Event: a commit has stored the partition's rider state with this context applied, so the live state gets it too. Call
+    /// this before the response to that plan.
+    pub fn state_stored(&mut self, slot: PartitionSlot, context: &dyn Any) {
+        if let Err(fault) = self.partitions[slot.index()].rider.on_commit(context) {
+            let offset = self.base(slot);
+            self.actions
+                .push_back(Action::StateLost(slot, offset, fault));
+        }
     }
 
     pub(super) fn refresh_if_due(&mut self, now: Timestamp) {

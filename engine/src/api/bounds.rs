@@ -5,7 +5,8 @@ use crate::api::outcome::{BatchOutcome, Outcome};
 /// What a handler may return: anything that converts into an [`Outcome`].
 #[diagnostic::on_unimplemented(
     message = "a handler can't return `{Self}`",
-    label = "must return `()`, an `Outcome`, outputs, or a `Result` of these",
+    label = "must return `()`, an `Outcome`, outputs, `(outputs, Update)`, or a `Result` of these",
+    note = "return several outputs as a `Vec`",
     note = "if the handler is async, pass it to `async_handler`, and let it take the `Record` by value",
     note = "an error must convert into `keyway::Failure` and have `Display`: implement `std::error::Error` for it, and write `Box<dyn Error + Send + Sync>` for `Box<dyn Error>`",
     note = "the documentation of `keyway::Outcome` lists the return types"

@@ -17,6 +17,7 @@ pub use self::record_id::RecordId;
 use crate::api::hooks::SeekEpochs;
 use crate::api::output::{AcknowledgedTopics, OutputTopics};
 use crate::api::pruned_ranges::PrunedRanges;
+use crate::api::rider::stored::StoredRiders;
 use crate::api::seen_cancellations::SeenCancellations;
 use crate::api::stamping::Stamping;
 use crate::api::topic_ids::TopicIdHistory;
@@ -36,6 +37,7 @@ pub(crate) struct Shared {
     topic_ids: Box<TopicIdHistory>,
     seek_epochs: Box<SeekEpochs>,
     pruned_ranges: Arc<PrunedRanges>,
+    stored_riders: Box<StoredRiders>,
     clock: Clock,
     /// True if error texts are truncated to the length that dead letters store, instead of the shorter length that the
     /// status shows.
@@ -67,6 +69,7 @@ impl Shared {
             topic_ids: Box::default(),
             seek_epochs: Box::default(),
             pruned_ranges: Arc::default(),
+            stored_riders: Box::default(),
             clock,
             keeps_long_errors: false,
             logs_keys: false,
@@ -192,6 +195,10 @@ impl Shared {
 
     pub(crate) fn pruned_ranges(&self) -> &Arc<PrunedRanges> {
         &self.pruned_ranges
+    }
+
+    pub(crate) fn stored_riders(&self) -> &StoredRiders {
+        &self.stored_riders
     }
 
     pub(crate) fn topic_ids(&self) -> &TopicIdHistory {

@@ -140,6 +140,7 @@ impl fmt::Debug for Reason {
 /// | `()` | [`Outcome::Done`] |
 /// | an [`Output`], a `Vec` of them | [`Outcome::Send`] |
 /// | an `Option<Output>` | the same, or [`Outcome::Done`] for `None`: a filter |
+/// | a pair of such outputs and an [`Update`] | [`Outcome::SendWith`] |
 /// | `Ok(..)` of one of these, or of an `Outcome` | the same as without the `Ok` |
 /// | a [`Failure`], or `Err` of one | [`Outcome::Failed`], with the failure's action |
 /// | `Err(error)` of any type that converts into a [`Failure`] and has `Display` | [`Outcome::Failed`], with the action of that failure |
@@ -254,6 +255,27 @@ impl From<Vec<Output>> for Outcome {
 impl From<Option<Output>> for Outcome {
     fn from(output: Option<Output>) -> Self {
         output.map_or(Outcome::Done, Outcome::from)
+    }
+}
+
+impl From<(Output, Update)> for Outcome {
+    fn from((output, update): (Output, Update)) -> Self {
+        Outcome::SendWith(vec![output], update)
+    }
+}
+
+impl From<(Vec<Output>, Update)> for Outcome {
+    fn from((outputs, update): (Vec<Output>, Update)) -> Self {
+        Outcome::SendWith(outputs, update)
+    }
+}
+
+impl From<(Option<Output>, Update)> for Outcome {
+    fn from((output, update): (Option<Output>, Update)) -> Self {
+        match output {
+            Some(output) => Outcome::SendWith(vec![output], update),
+            None => Outcome::DoneWith(update),
+        }
     }
 }
 

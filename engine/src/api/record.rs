@@ -19,6 +19,7 @@ use std::sync::Arc;
 use keyway_causal::TopicId;
 use keyway_core::{Epoch, LaneIndex, Leases, PartitionSlot, TaskRef};
 use keyway_offsets::Offset;
+use keyway_rider::Rider;
 use tracing::Span;
 
 pub(crate) use self::message::{FailureSummary, Message, SharedRecord, shown_key};
@@ -325,6 +326,16 @@ impl Record {
             id: self.id(),
             topic_id: self.topic_id(),
         })
+    }
+
+    /// The partition's rider as it was last stored or restored. It lacks the updates of the records that have completed since,
+    /// so it suits a watermark, but not a check for duplicates. `SerdeState::from_rider` decodes it.
+    ///
+    /// [`Rider::None`] on a member without a rider state or supplier. A record that has outlived its assignment may get
+    /// [`Rider::Dropped`].
+    #[doc(alias("watermark", "state"))]
+    pub fn rider(&self) -> Arc<Rider> {
+        self.shared.stored_riders().get(self.slot, self.epoch)
     }
 
     /// The fencing token of the assignment under which this attempt began. It stays the same after the partition has

@@ -6,15 +6,20 @@
 //! ```
 //!
 //! A supplier is best effort: one that is slow or panics loses its rider. A state is never given up for that: a commit waits
-//! for it, and a panic stops the member.
+//! for it, and an error or a panic stops the member.
+
+mod state;
+pub(crate) mod stored;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{CommitReason, RiderSource};
-use keyway_rider::{Rider, RiderState, StateCell};
+use keyway_rider::{Rider, StateCell};
 
+use self::state::HandPacked;
+pub use self::state::{IntoRiderState, RiderState};
 use crate::api::errors::stop::StopReason;
 use crate::base::error_text::logged_error;
 use crate::base::metrics;
@@ -22,7 +27,7 @@ use crate::base::panics::caught;
 use crate::base::runbook;
 use crate::kafka::TopicPartition;
 
-/// The input to a rider supplier.
+/// What a commit knows of one partition: the input to a rider supplier, and to [`RiderState::on_commit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RiderContext {
@@ -37,7 +42,7 @@ pub struct RiderContext {
     /// The reason for the commit.
     pub reason: RiderReason,
     /// The partition's latest rider: the last one that the supplier has returned, even if a commit has dropped it, or else
-    /// the restored one. An aborted transaction takes back what was supplied for it.
+    /// the restored one. An aborted transaction takes back what was supplied for it. For a rider state, the last one stored.
     pub rider: Rider,
     /// The timestamp at [`offset`](Self::offset), in milliseconds since the Unix epoch: that of the first incomplete record
     /// or, if none has been read, of the last record below the offset. As far as timestamps are in order, no record that is
@@ -92,7 +97,7 @@ pub struct Assigned {
 }
 
 type Supplier = dyn Fn(&RiderContext) -> Option<Vec<u8>> + Send + Sync;
-type StateFactory = dyn Fn(&Assigned) -> StateCell + Send + Sync;
+type StateFactory = dyn Fn(&Assigned) -> Result<StateCell, String> + Send + Sync;
 type OnAssigned = dyn Fn(&Assigned) + Send + Sync;
 
 /// The source of riders.
@@ -149,13 +154,13 @@ impl RiderSettings {
         }
     }
 
-    pub(crate) fn has_supplier(&self) -> bool {
-        matches!(self.riders, Riders::Supplier { .. })
+    pub(crate) fn has_source(&self) -> bool {
+        !matches!(self.riders, Riders::None)
     }
 
     /// Logs once that all members and tools of the group must support riders. A failure ledger is one too.
     pub(crate) fn log_compatibility_notice(&self, has_ledger: bool) {
-        if has_ledger || !matches!(self.riders, Riders::None) {
+        if has_ledger || self.has_source() {
             tracing::info!(
                 "commits of this group carry riders: all of its members and tools must support them. Java's \
                  Parallel Consumer up to 0.5.3.3 fails on every assignment of such a partition, even after this \
@@ -168,7 +173,7 @@ impl RiderSettings {
     /// that the application builds from it, if it keeps one.
     ///
     /// # Errors
-    /// If the function that builds the state panics.
+    /// If the function that builds the state fails or panics.
     pub(crate) fn deliver_restored_rider(
         &self,
         assigned: &Assigned,
@@ -190,21 +195,26 @@ impl RiderSettings {
         let Riders::State(make) = &self.riders else {
             return Ok(None);
         };
-        caught(|| Some(make(assigned))).map_err(|panic| {
-            let mut reason = format!("the `rider_state` function panicked: {panic}");
-            if assigned.rider == Rider::Unreadable {
-                reason += ". The committed rider is unreadable. To start without it, stop the group and run `keyway group scrub --all`";
-            }
-            state_error(partition, "panicked", reason)
-        })
+        let (label, mut reason) = match caught(|| make(assigned)) {
+            Ok(Ok(state)) => return Ok(Some(state)),
+            Ok(Err(error)) => ("failed", format!("restoring it failed: {error}")),
+            Err(panic) => ("panicked", format!("restoring it panicked: {panic}")),
+        };
+        if assigned.rider == Rider::Unreadable {
+            reason += ". The committed rider is unreadable. To start without it, stop the group and run `keyway group scrub --all`";
+        }
+        Err(state_error(partition, label, reason))
     }
 }
 
 /// Erases the type of a rider state factory.
-pub(crate) fn state_factory<S: RiderState>(
-    make: impl Fn(&Assigned) -> S + Send + Sync + 'static,
+pub(crate) fn state_factory<S: IntoRiderState + 'static>(
+    restore: impl Fn(&Assigned) -> S + Send + Sync + 'static,
 ) -> Arc<StateFactory> {
-    Arc::new(move |assigned| StateCell::new(make(assigned)))
+    Arc::new(move |assigned: &Assigned| {
+        let state = restore(assigned).into_rider_state();
+        state.map(|state| StateCell::new(HandPacked(state)))
+    })
 }
 
 /// Counts the failure of a rider state under `label`, and returns the error that stops the member.

@@ -17,6 +17,7 @@ use self::overdue::OverdueWarningLogged;
 use self::sent::SentCommits;
 use self::supplied::SuppliedRider;
 use crate::api::errors::stop::StopReason;
+use crate::api::rider::RiderContext;
 use crate::kafka::{ClientError, CommitOffset, TopicPartition};
 
 /// One assignment of one partition.
@@ -59,6 +60,8 @@ struct Assignment {
     supplied: SuppliedRider,
     /// What the rider state adds to the rider, until the member takes that with the commit's response.
     state_bytes: Option<usize>,
+    /// The context with which the rider state was encoded, for as long.
+    state_context: Option<RiderContext>,
     /// `None` until the group has a commit for this log.
     stored: Option<StoredCommit>,
     sent: SentCommits,
@@ -111,6 +114,7 @@ impl OwnedPartitions {
             may_write: true,
             supplied: SuppliedRider::restored(application),
             state_bytes: None,
+            state_context: None,
             rider,
             sent: SentCommits::restored(stored.as_ref()),
             stored,
@@ -209,6 +213,14 @@ impl OwnedPartitions {
 
     pub(crate) fn take_state_bytes(&self, assignment: AssignmentId) -> Option<usize> {
         self.with_assignment(assignment, |it| it.state_bytes.take())?
+    }
+
+    pub(crate) fn record_state_context(&self, assignment: AssignmentId, context: RiderContext) {
+        self.with_assignment(assignment, |it| it.state_context = Some(context));
+    }
+
+    pub(crate) fn take_state_context(&self, assignment: AssignmentId) -> Option<RiderContext> {
+        self.with_assignment(assignment, |it| it.state_context.take())?
     }
 
     /// Returns true if the partition's last committed descriptor lists the group's topics.

@@ -8,7 +8,7 @@
 //! | the pending `prepare` hook | `partitions/` |
 //! | what its commits say of its fold | `stages/` |
 //! | whether its commits list the group's topics | `causal/` |
-//! | the pruned ranges of receipts in its commit | `Shared`, until the slot's next assignment |
+//! | the pruned ranges of receipts in its commit, and the rider that handlers read | `Shared`, until the slot's next assignment |
 //! | the unacknowledged rows of an ordered stream | `writes/` |
 //! | the topic id | `topics/`, and `Shared` for its records |
 //!

@@ -64,6 +64,7 @@ mod reruns;
 mod retention;
 mod rider_sections;
 mod rider_state_size;
+mod rider_states;
 mod riders;
 mod running;
 mod shorthands;

@@ -1,6 +1,6 @@
 //! Common mistakes. `tests/compile-errors` checks that the compiler prints the text of each `error:` comment.
 
-use keyway::{Record, Route};
+use keyway::{Output, Record, Route};
 use keyway_stages::{Message, Stage, State, Topic, Utf8};
 
 const TOPIC: Topic<Utf8, Utf8> = Topic::new("t", Utf8, Utf8);
@@ -22,6 +22,8 @@ fn main() {
     let _ = Route::batch_handler(batch);
     // error: a handler can't return `bool`
     let _ = Route::handler(|_| true);
+    // error: a handler can't return `(
+    let _ = Route::handler(|_| (Output::to("a"), Output::to("b")));
     // error: write `Box<dyn Error + Send + Sync>` for `Box<dyn Error>`
     let _ = Route::handler(|_| Ok::<(), Box<dyn std::error::Error>>(()));
     // error: Result<(), u16>`

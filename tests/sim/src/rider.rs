@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keyway_core::{PartitionPlan, PlannedRider};
 use keyway_offsets::HoleMap;
-use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes, RiderState};
+use keyway_rider::{CellState, CommitMap, CommitText, Offer, Rider, RiderBytes};
 
 /// The updates of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,15 +44,15 @@ impl RiderChecksum {
 /// A special `max_bytes` for which the state encodes the list of its offsets.
 const ENCODE_ALL_OFFSETS: usize = usize::MAX;
 
-impl RiderState for RiderChecksum {
+impl CellState for RiderChecksum {
     type Update = i64;
 
     fn apply(&mut self, offset: &i64) {
         self.add(*offset);
     }
 
-    fn encode(&self, max_bytes: usize) -> Option<Vec<u8>> {
-        match max_bytes {
+    fn encode(&self, max_bytes: usize) -> Result<Option<Vec<u8>>, String> {
+        Ok(match max_bytes {
             ENCODE_ALL_OFFSETS => Some(
                 self.offsets
                     .iter()
@@ -60,7 +60,7 @@ impl RiderState for RiderChecksum {
                     .collect(),
             ),
             _ => Some(self.bytes()),
-        }
+        })
     }
 }
 
@@ -74,8 +74,9 @@ pub(crate) fn offer(plan: &PartitionPlan, map: &CommitMap, value: u64) -> Offer 
         // If the hole map is omitted, records run again after a restore, and a stored state would count them twice.
         PlannedRider::State(_) if map.is_stripped() => return Offer::Marker,
         PlannedRider::State(state) => match state.encode(map.max_rider_bytes()) {
-            Some(bytes) => bytes,
-            None => return Offer::Nothing,
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => return Offer::Nothing,
+            Err(_) => return Offer::Marker,
         },
     };
     match RiderBytes::new(bytes) {
@@ -97,7 +98,7 @@ pub(crate) fn find_double_counted_offset(plan: &PartitionPlan, text: &CommitText
     } else {
         HoleMap::caught_up(plan.progress.committed())
     };
-    let offsets = state.encode(ENCODE_ALL_OFFSETS).unwrap_or_default();
+    let offsets = state.encode(ENCODE_ALL_OFFSETS).ok()??;
     let mut offsets = offsets.as_chunks().0.iter().filter_map(|bytes| {
         let offset = i64::from_be_bytes(*bytes);
         Some((offset, keyway_offsets::Offset::new(offset)?))

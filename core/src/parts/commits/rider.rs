@@ -9,6 +9,7 @@
 //!
 //! Beside a gate's rider, the application's is a section of the stored rider.
 
+use std::any::Any;
 use std::time::Duration;
 
 use keyway_offsets::Offset;
@@ -167,6 +168,13 @@ impl PartitionRider {
             Some(state) => state.apply(update),
             None => Err(StateFault::Lost),
         };
+        self.keep_first_error(applied)
+    }
+
+    /// Applies the context of a stored commit to the state that continues: that of its transaction, if it has one.
+    pub(crate) fn on_commit(&mut self, context: &dyn Any) -> Result<(), StateFault> {
+        let state = self.staged.as_mut().or(self.state.as_mut());
+        let applied = state.map_or(Ok(()), |state| state.on_commit(context));
         self.keep_first_error(applied)
     }
 

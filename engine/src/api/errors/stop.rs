@@ -117,14 +117,14 @@ pub enum StopReason {
     /// any commit. Its last commit is intact.
     #[error(
         "the rider state of {partition} can't be continued, since {}. Its last commit is intact: fix the program, or run the \
-         previous version. To start from `Rider::None`, stop the group and run `keyway group scrub`",
+         version that wrote it. To start from `Rider::None`, stop the group and run `keyway group scrub`",
         logged_error(.reason)
     )]
     #[non_exhaustive]
     RiderState {
         /// The partition.
         partition: TopicPartition,
-        /// What has failed, with the text of its panic.
+        /// What has failed, with the text of its error or panic.
         reason: String,
     },
     /// A partition's commit and the state of its fold don't belong together. Nothing of the partition was processed, and its offset

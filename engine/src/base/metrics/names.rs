@@ -252,9 +252,9 @@ metrics! {
     RIDER_DROPPED = "keyway_rider_dropped_total", Counter [reason: no_room no_supplier not_asked
         panicked timed_out busy empty oversized];
     /// Failures of the application's rider supplier or state. `busy`: an earlier call has not returned. `wrong_update`,
-    /// `state_panicked`: a handler's update could not be applied.
+    /// `state_panicked`: a handler's update could not be applied. `failed`: a state could not be restored or serialized.
     RIDER_SUPPLIER_FAILURES = "keyway_rider_supplier_failures_total", Counter [reason: panicked timed_out busy empty
-        oversized wrong_update state_panicked];
+        oversized wrong_update state_panicked failed];
     /// Hole map bytes per covered offset. Not recorded for a commit without holes.
     METADATA_DENSITY = "keyway_metadata_density", Histogram(DENSITY_BUCKETS);
     /// Metadata size as a fraction of the broker's limit. Not recorded for a commit without holes.

@@ -19,7 +19,7 @@ use rayon::prelude::*;
 use super::runner::{CallError, RiderRunner};
 use super::sections::RiderCapacity;
 use super::state::{NoState, fit_state};
-use super::stored::{has_stored_rider, still_valid_rider};
+use super::stored::{has_stored_rider, still_valid_rider, stored_rider};
 use crate::api::rider::{
     RiderContext, RiderReason, RiderSettings, Riders, count_supplier_failure, state_error,
 };
@@ -37,7 +37,7 @@ pub(crate) struct MapEncoding {
     pub(crate) descriptors: BTreeMap<PartitionSlot, StateDescriptor>,
     /// The encoded pruned ranges of receipts, which only the compact format stores.
     pub(crate) pruned_ranges: BTreeMap<PartitionSlot, Vec<u8>>,
-    /// The timestamps at the committed offsets that are known, for a rider supplier.
+    /// The timestamps at the committed offsets that are known, for a rider supplier or state.
     pub(crate) timestamps: BTreeMap<PartitionSlot, i64>,
     pub(crate) trim: Trim,
 }
@@ -209,7 +209,7 @@ impl MetadataEncoder {
         encoding: &MapEncoding,
         owned: &OwnedPartitions,
     ) -> Result<EncodedMetadata, NoState> {
-        let has_source = !matches!(self.settings.riders, Riders::None);
+        let has_source = self.settings.has_source();
         let stored = still_valid_rider(part, has_source, owned);
         let kept = stored.as_ref().map(sections_of).unwrap_or_default();
         let shard = part.shard.as_deref().or(kept.shard.as_deref());
@@ -311,23 +311,29 @@ impl MetadataEncoder {
         })
     }
 
-    /// Waits for a state's rider, unless a partition of the commit is revoked first. A panic or a timeout stops the member.
+    /// Waits for a state's rider, unless a partition of the commit is revoked first. An error, a panic or a timeout stops the member.
     fn encode_state(
         &mut self,
         state: StateSnapshot,
         request: &RiderRequest<'_>,
         owned: &OwnedPartitions,
     ) -> Option<Rider> {
-        let max_bytes = request.capacity.max_state_bytes(request.plan.format);
+        let part = request.part;
+        let context = RiderContext {
+            max_bytes: request.capacity.max_state_bytes(request.plan.format),
+            ..request.context(stored_rider(part, owned))
+        };
+        owned.record_state_context((part.slot, part.epoch), context.clone());
+        let encode = move || state.for_commit(&context).encode(context.max_bytes);
         let is_needed = || owned.owns_all(request.plan.partitions.iter());
         let (label, reason) =
             match self
                 .runner
-                .call_while(request.began + STATE_TIMEOUT, is_needed, move || {
-                    state.encode(max_bytes)
-                }) {
-                Ok(bytes) => {
-                    if bytes.is_none() && has_stored_rider(request.part, owned) {
+                .call_while(request.began + STATE_TIMEOUT, is_needed, encode)
+            {
+                Ok(Err(error)) => ("failed", error),
+                Ok(Ok(bytes)) => {
+                    if bytes.is_none() && has_stored_rider(part, owned) {
                         self.log_removal(
                             request.name,
                             "`RiderState::encode`",
@@ -340,7 +346,7 @@ impl MetadataEncoder {
                 }
                 Err(CallError::Panicked(panic)) => (
                     "panicked",
-                    format!("`RiderState::encode` panicked: {panic}"),
+                    format!("its `on_commit` or its encoding panicked: {panic}"),
                 ),
                 Err(_) if is_needed() => (
                     "timed_out",

@@ -24,14 +24,14 @@ pub(crate) enum CallError {
 }
 
 type CallResult = Result<Option<Vec<u8>>, String>;
-type Call = Box<dyn FnOnce() -> Option<Vec<u8>> + Send>;
+type Call = Box<dyn FnOnce() + Send>;
 
 /// Runs the application's rider callbacks with a deadline.
 pub(crate) struct RiderRunner(Mode);
 
 enum Mode {
     Thread {
-        calls: Sender<(Call, Sender<CallResult>)>,
+        calls: Sender<Call>,
         /// The channel for the result of a timed-out call, which may still arrive.
         late_result: Option<Receiver<CallResult>>,
     },
@@ -50,12 +50,12 @@ impl RiderRunner {
 
     /// Starts the thread. It exits once the runner is dropped and its last call has returned, and is never joined.
     pub(crate) fn start() -> std::io::Result<Self> {
-        let (calls, incoming) = crossbeam_channel::unbounded::<(Call, Sender<CallResult>)>();
+        let (calls, incoming) = crossbeam_channel::unbounded::<Call>();
         std::thread::Builder::new()
             .name("keyway-rider".to_owned())
             .spawn(move || {
-                for (call, reply) in incoming {
-                    let _ = reply.send(caught(call));
+                for call in incoming {
+                    call();
                 }
             })?;
         Ok(Self(Mode::Thread {
@@ -70,17 +70,16 @@ impl RiderRunner {
     }
 
     /// Like [`call`](Self::call), but first waits for an earlier call, and gives up as soon as `is_needed` returns false.
-    pub(crate) fn call_while(
-        &mut self,
+    pub(crate) fn call_while<T: Send + 'static>(
+        &self,
         deadline: Instant,
         is_needed: impl Fn() -> bool,
-        call: impl FnOnce() -> Option<Vec<u8>> + Send + 'static,
-    ) -> Result<Option<Vec<u8>>, CallError> {
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, CallError> {
         let Mode::Thread { calls, .. } = &self.0 else {
-            return self.call(deadline, call);
+            return caught(call).map_err(CallError::Panicked);
         };
-        let (reply, result) = crossbeam_channel::bounded(1);
-        let _ = calls.send((Box::new(call), reply));
+        let result = submit(calls, call);
         loop {
             match result.recv_timeout(POLL_INTERVAL) {
                 Ok(result) => return result.map_err(CallError::Panicked),
@@ -108,9 +107,7 @@ impl RiderRunner {
                 if Instant::now() >= deadline {
                     return Err(CallError::NotCalled);
                 }
-                let (reply, result) = crossbeam_channel::bounded(1);
-                // The send can't fail, since the thread outlives this runner.
-                let _ = calls.send((Box::new(call), reply));
+                let result = submit(calls, call);
                 match result.recv_deadline(deadline) {
                     Ok(result) => result.map_err(CallError::Panicked),
                     Err(_) => {
@@ -121,6 +118,19 @@ impl RiderRunner {
             }
         }
     }
+}
+
+/// Queues a call for the thread, and returns the channel for its result or its panic.
+fn submit<T: Send + 'static>(
+    calls: &Sender<Call>,
+    call: impl FnOnce() -> T + Send + 'static,
+) -> Receiver<Result<T, String>> {
+    let (reply, result) = crossbeam_channel::bounded(1);
+    // The send can't fail, since the thread outlives its runner.
+    let _ = calls.send(Box::new(move || {
+        let _ = reply.send(caught(call));
+    }));
+    result
 }
 
 #[cfg(test)]

@@ -34,8 +34,13 @@ pub(super) fn still_valid_rider(
     (stored == part.progress).then_some(rider)
 }
 
+/// Returns the application's section of the partition's commit.
+pub(super) fn stored_rider(part: &PartitionPlan, owned: &OwnedPartitions) -> Rider {
+    let stored = owned.rider(part.slot, part.epoch).unwrap_or_default();
+    sections_of(&stored).application
+}
+
 /// Returns true if the partition's commit has the application's bytes.
 pub(super) fn has_stored_rider(part: &PartitionPlan, owned: &OwnedPartitions) -> bool {
-    let stored = owned.rider(part.slot, part.epoch).unwrap_or_default();
-    sections_of(&stored).application.bytes().is_some()
+    stored_rider(part, owned).bytes().is_some()
 }

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_rider::RiderState;
-
 use super::Builder;
-use crate::api::rider::{Assigned, RiderContext, Riders, state_factory};
+use crate::api::rider::{Assigned, IntoRiderState, RiderContext, Riders, state_factory};
 
 /// # Riders
 impl Builder {
@@ -40,12 +38,13 @@ impl Builder {
     /// map and state are always consistent: a record's update is in the committed state exactly when the commit marks
     /// the record done. Default: none.
     ///
-    /// Handlers change the state by returning [`Outcome::done_with`](crate::Outcome::done_with).
+    /// Handlers change the state by returning [`Outcome::done_with`](crate::Outcome::done_with), and read it with
+    /// [`Record::rider`](crate::Record::rider). With the feature `serde`, `serde_state` encodes and restores a state for you.
     ///
-    /// `make` returns a partition's initial state, built from the rider of its last commit. It is called before any
+    /// `restore` returns a partition's initial state, built from the rider of its last commit, or a `Result` of it. It is called before any
     /// record of the partition starts, on the engine's own thread, and must not block.
     ///
-    /// - A panic in `make` or in the state's methods stops the engine with
+    /// - An error of `restore`, or a panic in it or in the state's methods, stops the engine with
     ///   [`StopReason::RiderState`](crate::StopReason::RiderState), and leaves the last commit as it is.
     /// - A commit waits for the encoding of its states. If that takes over 60 s, the engine stops in the same way.
     /// - If the hole map beside that rider was discarded ([`Assigned::map_discarded`]), some records that are in the state
@@ -54,7 +53,7 @@ impl Builder {
     ///   over 3,069 bytes, stops the engine too.
     ///
     /// ```
-    /// use keyway::{Assigned, Outcome, Record, RiderState};
+    /// use keyway::{Assigned, Outcome, Record, Rider, RiderState};
     ///
     /// /// The total size of a partition's values. Each committed record is counted exactly once.
     /// #[derive(Clone)]
@@ -70,9 +69,13 @@ impl Builder {
     ///     }
     /// }
     ///
-    /// let restore = |assigned: &Assigned| {
-    ///     let bytes = assigned.rider.bytes().and_then(|bytes| bytes.try_into().ok());
-    ///     Total(bytes.map_or(0, u64::from_be_bytes))
+    /// let restore = |assigned: &Assigned| match &assigned.rider {
+    ///     Rider::None => Ok(Total(0)),
+    ///     Rider::Present(bytes) => match bytes[..].try_into() {
+    ///         Ok(bytes) => Ok(Total(u64::from_be_bytes(bytes))),
+    ///         Err(_) => Err("the rider is not a total"),
+    ///     },
+    ///     _ => Err("the total is lost"),
     /// };
     /// let handler = |record: &Record| Outcome::done_with(record.value().map_or(0, <[u8]>::len) as u64);
     /// # let _ = keyway::Keyway::builder(keyway::ClientConfig::new()).group("g").topics(["t"])
@@ -81,11 +84,11 @@ impl Builder {
     ///     .rider_state(restore)
     /// #   ;
     /// ```
-    pub fn rider_state<S: RiderState>(
+    pub fn rider_state<S: IntoRiderState + 'static>(
         self,
-        make: impl Fn(&Assigned) -> S + Send + Sync + 'static,
+        restore: impl Fn(&Assigned) -> S + Send + Sync + 'static,
     ) -> Self {
-        self.set_riders(Riders::State(state_factory(make)))
+        self.set_riders(Riders::State(state_factory(restore)))
     }
 
     fn set_riders(mut self, riders: Riders) -> Self {

@@ -141,7 +141,7 @@ pub(crate) fn rider_update_error(
     fault: StateFault,
 ) -> Option<StopReason> {
     let label = match fault {
-        StateFault::Panicked => "state_panicked",
+        StateFault::Panicked | StateFault::CommitPanicked => "state_panicked",
         StateFault::WrongType => "wrong_update",
         _ => {
             tracing::error!(

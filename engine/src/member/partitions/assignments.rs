@@ -2,7 +2,8 @@
 //! all components' steps.
 
 use keyway_core::{
-    CommitFinished, Epoch, MergePlace, PartitionSlot, Restored, RiderSource, Timestamp,
+    CommitAnswer, CommitFinished, Epoch, MergePlace, PartitionSlot, Restored, RiderSource,
+    Timestamp,
 };
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
@@ -76,6 +77,11 @@ impl Partitions {
         }
         cx.slots.set_epoch(slot, Some(epoch));
         cx.slots.set_start(slot, core.base(slot).get());
+        if self.riders.has_source() {
+            cx.shared
+                .stored_riders()
+                .insert(slot, epoch, &found.restored.rider);
+        }
         cx.owned.add(
             slot,
             epoch,
@@ -124,7 +130,7 @@ impl Partitions {
         epoch
     }
 
-    /// Tells the core how the supplier or the rider states have fared in a commit. Call it before the core has the response,
+    /// Tells the core how the supplier or the rider states have fared in a commit, and shows handlers the stored riders. Call it before the core has the response,
     /// and with it plans the next commit.
     pub(crate) fn end_riders(
         &self,
@@ -135,16 +141,28 @@ impl Partitions {
         now: Timestamp,
     ) {
         for part in &finished.partitions {
+            let (assignment, is_stored) =
+                ((part.slot, part.epoch), part.answer == CommitAnswer::Stored);
             match self.riders.source() {
                 RiderSource::None => return,
                 RiderSource::Supplier { .. } => {
                     core.supplier_finished(part, cx.owned.end_supplied(part, is_transaction), now);
                 }
                 RiderSource::State => {
-                    if let Some(bytes) = cx.owned.take_state_bytes((part.slot, part.epoch)) {
+                    if let Some(bytes) = cx.owned.take_state_bytes(assignment) {
                         core.state_measured(part.slot, bytes, now);
                     }
+                    if let Some(context) = cx.owned.take_state_context(assignment)
+                        && is_stored
+                    {
+                        core.state_stored(part.slot, &context);
+                    }
                 }
+            }
+            if is_stored && let Some(rider) = cx.owned.rider(part.slot, part.epoch) {
+                cx.shared
+                    .stored_riders()
+                    .insert(part.slot, part.epoch, &rider);
             }
         }
     }

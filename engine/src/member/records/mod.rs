@@ -127,7 +127,7 @@ impl Records {
         self.group_share.fraction()
     }
 
-    /// Returns the known timestamps at the offsets of a commit plan, if a rider supplier needs them.
+    /// Returns the known timestamps at the offsets of a commit plan, if a rider supplier or state needs them.
     pub(crate) fn timestamps_at(&mut self, plan: &CommitPlan) -> BTreeMap<PartitionSlot, i64> {
         let timestamps = self.delivery.timestamps.as_mut();
         timestamps.map_or_else(BTreeMap::new, |timestamps| timestamps.at_offsets(plan))

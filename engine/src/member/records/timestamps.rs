@@ -1,4 +1,4 @@
-//! The timestamps of the records at which a partition's committed offset may stop, for a rider supplier.
+//! The timestamps of the records at which a partition's committed offset may stop, for a rider supplier or state.
 //!
 //! The records themselves are spread over lanes, workers and transactions, so their timestamps are noted on arrival.
 
@@ -23,9 +23,9 @@ pub(super) struct RecordTimestamps {
 }
 
 impl RecordTimestamps {
-    /// Returns `None` without a rider supplier.
+    /// Returns `None` without a rider supplier or state.
     pub(super) fn new(settings: &Settings) -> Option<Self> {
-        settings.riders.has_supplier().then(|| Self {
+        settings.riders.has_source().then(|| Self {
             by_slot: BTreeMap::new(),
             is_transactional: settings.commit.transactional,
         })

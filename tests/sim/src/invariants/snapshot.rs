@@ -27,7 +27,7 @@ pub(crate) fn is_consistent(
     if let PlannedRider::State(state) = &plan.rider {
         let rider_state = &assignment.rider_state_with(covered);
         ensure(
-            state.encode(0) == Some(rider_state.bytes()),
+            state.encode(0) == Ok(Some(rider_state.bytes())),
             "snapshot",
             || {
                 format!(
