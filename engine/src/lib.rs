@@ -116,6 +116,8 @@ pub use api::outcome::{BatchOutcome, Outcome, Reason};
 pub use api::output::NotJson;
 pub use api::output::Output;
 pub use api::record::{Header, Record, UnreadableHeaders};
+#[cfg(feature = "serde")]
+pub use api::rider::serde_state::{OldState, RiderError, SerdeState};
 pub use api::rider::{Assigned, IntoRiderState, RiderContext, RiderReason, RiderState};
 pub use api::stream::{Ack, Flush, RecordStream};
 pub use api::trace::Tracing;

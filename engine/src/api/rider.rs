@@ -8,6 +8,8 @@
 //! A supplier is best effort: one that is slow or panics loses its rider. A state is never given up for that: a commit waits
 //! for it, and an error or a panic stops the member.
 
+#[cfg(feature = "serde")]
+pub(crate) mod serde_state;
 mod state;
 pub(crate) mod stored;
 

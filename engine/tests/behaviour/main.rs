@@ -67,6 +67,8 @@ mod rider_state_size;
 mod rider_states;
 mod riders;
 mod running;
+#[cfg(feature = "serde")]
+mod serde_states;
 mod shorthands;
 mod shutdown;
 mod slow_calls;

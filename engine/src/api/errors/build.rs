@@ -68,8 +68,10 @@ pub enum BuildError {
         /// The topic.
         topic: String,
     },
-    /// Both `rider` and `rider_state` were set, or one of them twice. Riders can only have one source.
-    #[error("two sources of riders: give one of `rider` and `rider_state`")]
+    /// Two of `rider`, `rider_state` and `serde_state` were set, or one of them twice. Riders can only have one source.
+    #[error(
+        "two sources of riders: give one of `rider`, `rider_state` and `serde_state`. A state gets the stream time in its `on_commit`"
+    )]
     TwoRiders,
     /// [`Builder::rider_refresh`](crate::Builder::rider_refresh) needs a supplier, and there is none.
     #[error(

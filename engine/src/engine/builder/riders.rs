@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Builder;
+#[cfg(feature = "serde")]
+use crate::api::rider::serde_state::{self, SerdeState};
 use crate::api::rider::{Assigned, IntoRiderState, RiderContext, Riders, state_factory};
 
 /// # Riders
@@ -89,6 +91,16 @@ impl Builder {
         restore: impl Fn(&Assigned) -> S + Send + Sync + 'static,
     ) -> Self {
         self.set_riders(Riders::State(state_factory(restore)))
+    }
+
+    /// Like [`Builder::rider_state`], for a state that Keyway encodes and restores with serde. [`SerdeState`] has an example.
+    /// Needs the feature `serde`.
+    ///
+    /// A state that is lost, has a newer version, or can't be upgraded stops the engine with
+    /// [`StopReason::RiderState`](crate::StopReason::RiderState), and leaves the last commit as it is.
+    #[cfg(feature = "serde")]
+    pub fn serde_state<S: SerdeState>(self) -> Self {
+        self.set_riders(Riders::State(Arc::new(serde_state::restore::<S>)))
     }
 
     fn set_riders(mut self, riders: Riders) -> Self {
