@@ -6,7 +6,6 @@ mod cluster;
 mod journal;
 mod receiver;
 mod wait;
-mod windows;
 
 // For the examples and tests. As dev-dependencies they could change the features of other crates, and cause a second build.
 use {axum as _, keyway_stages as _, pulldown_cmark as _};
@@ -15,4 +14,3 @@ pub use cluster::{Cluster, TIMESTAMP_STEP};
 pub use journal::{Crash, Journal, Member, Progress, Total};
 pub use receiver::{Delivery, Receiver, Reply};
 pub use wait::until;
-pub use windows::{Seen, Window, Windows};

@@ -11,8 +11,9 @@ use keyway::{
     TroubleKind,
 };
 use keyway_causal::sections_of;
+use keyway_tests::cluster::Cluster;
 use keyway_tests::world::{Member, MemberBuilder, Protocol, World};
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{command, telemetry, wait};
 
 use crate::group::group;
 use crate::{COMMIT_MODES, STEP_TIMEOUT};
@@ -419,4 +420,21 @@ fn leftover_shard_leaves_no_marker() {
         counter.run_one(counter.stateless()).end();
         assert_eq!(counter.world.committed()[0].metadata, b"");
     });
+}
+
+/// The example kills a member, adds and removes a canary whose state has another type, and then deploys that type.
+// check: guarantee
+#[test]
+fn serde_total_survives_kill_canary_and_deploy() {
+    let output = command::example(
+        "running_total",
+        &["--brokers", Cluster::start().bootstrap()],
+    );
+    for line in [
+        "killed at",
+        "version 2, which is newer",
+        "Every payment counted once.",
+    ] {
+        assert!(output.contains(line), "{output}");
+    }
 }

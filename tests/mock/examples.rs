@@ -6,11 +6,7 @@ use keyway_tests::command;
 
 /// The example runs its group members as separate processes, and kills the first member.
 #[test]
-fn windowed_counter_survives_kill() {
-    let output = command::example("windowed_counter", &[]);
-    assert!(
-        output.contains("Records counted: 20000 of 20000."),
-        "{output}"
-    );
-    assert!(output.contains("killed after"), "{output}");
+fn running_total_stays_exact() {
+    let output = command::example("running_total", &[]);
+    assert!(output.contains("Every payment counted once."), "{output}");
 }
