@@ -1,10 +1,10 @@
 //! The options that filter dead letters.
 
 use clap::builder::NonEmptyStringValueParser;
-use keyway::Record;
 use keyway::dead_letters::DeadLetter;
+use keyway::{Record, RecordId};
 
-use crate::parse::{self, RecordPosition};
+use crate::parse;
 
 const HELP_HEADING: &str =
     "Filters (a dead letter must match all; a repeated filter matches any of its values)";
@@ -32,7 +32,7 @@ pub(super) struct Filter {
     /// Only dead letters of this record, such as orders/4/5112. The dead letter's own topic, partition and offset work
     /// too
     #[arg(long, value_name = "TOPIC/P/OFFSET", help_heading = HELP_HEADING, value_parser = parse::record)]
-    record: Vec<RecordPosition>,
+    record: Vec<RecordId>,
 }
 
 impl Filter {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, OpenTransactions};
-use keyway::{Reason, TopicPartition};
+use keyway::{Reason, RecordId, TopicPartition};
 use keyway_registry::__private::decode_value;
 use keyway_registry::{Registry, VALUE_SCHEMA_ID_HEADER};
 use serde::Serialize;
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::cluster::CommandError;
 use crate::output::{escape, exit, print_json, print_text};
-use crate::parse::{self, RecordPosition};
+use crate::parse;
 use crate::registry::RegistryOption;
 
 /// Show one dead letter: the original record, with its headers in order, and why it failed
@@ -55,7 +55,7 @@ pub(crate) struct Args {
 #[derive(Clone, Debug)]
 enum Name {
     Letter(i32, i64),
-    Record(RecordPosition),
+    Record(RecordId),
 }
 
 impl Name {

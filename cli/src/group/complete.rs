@@ -44,7 +44,7 @@ pub(crate) struct Args {
 
     /// The record, as logs and the status page name it: orders/4/5112. Replaces the next three options
     #[arg(long, value_name = "TOPIC/P/OFFSET", value_parser = parse::record, conflicts_with_all = ["topic", "partition", "offset"])]
-    record: Option<parse::RecordPosition>,
+    record: Option<keyway::RecordId>,
 
     /// Topic of the records
     #[arg(

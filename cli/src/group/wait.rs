@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{CommandError, Target, print_json, print_text};
 use crate::output::exit;
-use crate::parse::{self, RecordPosition};
+use crate::parse;
 
 const DEFAULT_WITHIN: Duration = Duration::from_secs(60);
 
@@ -28,7 +28,7 @@ pub(crate) struct Args {
 
     /// The record, as logs and the status page name it: orders/4/5112
     #[arg(value_name = "TOPIC/PARTITION/OFFSET", value_parser = parse::record, required_unless_present = "topics")]
-    record: Option<RecordPosition>,
+    record: Option<RecordId>,
 
     /// Wait for all records that this topic has now, in place of one record. May be repeated
     #[arg(
@@ -69,10 +69,10 @@ pub(super) fn wait(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
 /// Returns the result as JSON and as text.
 fn wait_for_record(
     group: &Group,
-    position: &RecordPosition,
+    position: &RecordId,
     within: Duration,
 ) -> Result<(Value, String), CommandError> {
-    let RecordPosition {
+    let RecordId {
         ref topic,
         partition,
         offset,

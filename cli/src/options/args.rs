@@ -7,12 +7,11 @@ use clap::ValueEnum;
 use keyway::{KeySelector, Rate};
 use keyway_rider::RiderBytes;
 
-use super::guard::is_off;
 use super::mock_broker::Generate;
 use crate::handlers::{HandlerKind, RequestOptions, Statuses};
 use crate::login::Login;
 use crate::parse::start::Start;
-use crate::parse::{self, Retries};
+use crate::parse::{self, Retries, is_off};
 use crate::properties::Properties;
 use crate::registry::RegistryOption;
 
@@ -282,7 +281,7 @@ pub(crate) struct Args {
 
     /// With --causal: treat this record, whose header can't be decoded, as having no causes. May be repeated
     #[arg(long, value_name = "TOPIC-PARTITION@OFFSET", value_parser = parse::record, requires = "causal")]
-    pub(crate) accept_undecodable: Vec<parse::RecordPosition>,
+    pub(crate) accept_undecodable: Vec<keyway::RecordId>,
 
     /// With --causal and --dead-letter: a record that became a dead letter counts as done for the records that depend
     /// on it

@@ -9,7 +9,7 @@ use keyway::{BuildError, Circuit, CircuitStatus, ClientConfig, DeadLetters, Stat
 use super::args;
 use crate::handlers::HandlerKind;
 use crate::output::error::{CliError, FatalError};
-use crate::parse;
+use crate::parse::{self, is_off};
 use crate::properties::validation_builder;
 
 // Not a doc comment: clap would use it as the command's help.
@@ -93,13 +93,6 @@ fn parse_streak_limit(text: &str) -> Result<Switch<u32>, String> {
     } else {
         parse::count(text).map(Switch::On)
     }
-}
-
-pub(crate) fn is_off(text: &str) -> bool {
-    let words = ["off", "false", "no", "none"];
-    words
-        .iter()
-        .any(|word| word.eq_ignore_ascii_case(text.trim()))
 }
 
 impl Guard {

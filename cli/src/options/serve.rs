@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::guard::{Switch, is_off};
+use super::guard::Switch;
 use crate::http::{self, Listener, Token};
 use crate::options::sources::Source;
 use crate::output::error::CliError;
+use crate::parse::is_off;
 
 // Not a doc comment: clap would use it as the command's help.
 #[derive(Debug, clap::Args)]

@@ -5,12 +5,12 @@ pub(crate) mod start;
 pub(crate) mod text_file;
 
 pub(crate) use keyway::__private::{
-    boolean as switch, count, duration, number, rate, span, timeout,
+    boolean as switch, count, duration, is_off, number, rate, record, span, timeout,
 };
 use keyway::{Exhausted, Retry};
 use keyway_rider::RiderBytes;
 
-pub(crate) use self::offsets::{RecordPosition, offsets, record};
+pub(crate) use self::offsets::offsets;
 
 /// Parses a rider from hex.
 pub(crate) fn rider(digits: &str) -> Result<RiderBytes, String> {

@@ -11,9 +11,8 @@ use serde_json::Value;
 use super::rejections::RejectionLog;
 use super::tuning::RuntimeLimits;
 use crate::http::{Request, Token, text};
-use crate::options::guard::is_off;
 use crate::output::table::pluralize;
-use crate::parse::{self, RecordPosition};
+use crate::parse::{self, is_off};
 use crate::supervisor::signals::Signal;
 
 const ENDPOINTS_HINT: &str = "the admin endpoints are /give-up/TOPIC/PARTITION/OFFSET, /retry/TOPIC/PARTITION/OFFSET, /retry, /probe, /pause, \
@@ -102,16 +101,7 @@ impl Admin {
         action: fn(&Engine, &RecordId) -> Result<Intervention, InterventionError>,
     ) -> AdminResult {
         parameters.take_only([])?;
-        let RecordPosition {
-            topic,
-            partition,
-            offset,
-        } = parse::record(record).map_err(|_| bad_request(ENDPOINTS_HINT))?;
-        let record = RecordId {
-            topic,
-            partition,
-            offset,
-        };
+        let record = parse::record(record).map_err(|_| bad_request(ENDPOINTS_HINT))?;
         let done = action(&self.engine, &record).map_err(|error| {
             let status = match error {
                 InterventionError::NotAssigned => 404,

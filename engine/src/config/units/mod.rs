@@ -2,6 +2,7 @@
 
 pub(crate) mod durations;
 pub(crate) mod numbers;
+pub(crate) mod records;
 pub(crate) mod sizes;
 
 use keyway_offsets::KeySelector;
@@ -33,6 +34,14 @@ pub fn boolean(text: &str) -> Result<bool, String> {
         "false" | "no" | "off" | "0" => Ok(false),
         _ => Err("expected true or false".to_owned()),
     }
+}
+
+/// Returns true for the words that turn a setting off.
+pub fn is_off(text: &str) -> bool {
+    let words = ["off", "false", "no", "none"];
+    words
+        .iter()
+        .any(|word| word.eq_ignore_ascii_case(text.trim()))
 }
 
 /// Parses the mode of adaptive concurrency: `off`, `observe` or `enforce`, or a truth value.
