@@ -1,42 +1,61 @@
-//! An engine inside a web service: a tower stack handles the records, axum serves the probes and the status page, and one
-//! signal shuts both down.
+//! An engine inside a web service: a tower stack handles the records, axum serves the probes, the status page and the
+//! admin API, and one signal shuts both down.
 //!
-//! `cargo run --example axum_service` uses an in-process broker, and prints the address of the page. Ctrl-C stops it.
+//! ```sh
+//! openssl rand -hex 16 > TOKENFILE
+//! cargo run --example axum_service TOKENFILE
+//! ```
+//!
+//! It uses an in-process broker, and prints the address of the page. One record fails, and blocks its key until you give
+//! it up. Ctrl-C or SIGTERM stops the service.
+//!
+//! ```sh
+//! curl -X POST -H "Authorization: Bearer $(cat TOKENFILE)" http://127.0.0.1:PORT/give-up/orders/0/3
+//! ```
 
 use std::sync::Arc;
 use std::time::Duration;
+use std::{env, fs};
 
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::{Method, StatusCode, Uri, header};
-use axum::response::IntoResponse;
+use axum::http::request::Parts;
+use axum::http::{Request, Response, StatusCode};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use keyway::testing::MockBroker;
-use keyway::{ClientConfig, Engine, Failure, Keyway, Record};
+use keyway::{AdminApi, ClientConfig, Engine, Failure, Keyway, Record};
 use tokio::net::TcpListener;
+use tokio::task::spawn_blocking;
 use tower::{BoxError, ServiceBuilder, ServiceExt};
 
 async fn charge(record: Record) -> Result<(), BoxError> {
+    if matches!(record.value(), Some(b"declined")) {
+        return Err("the card is declined".into());
+    }
     println!("charged {}", record.id());
     Ok(())
 }
 
-/// Serves `/`, `/status`, `/metrics`, `/live` and `/ready`.
-async fn status(State(engine): State<Arc<Engine>>, method: Method, uri: Uri) -> impl IntoResponse {
-    let answer = engine.answer(
-        method.as_str(),
-        uri.path_and_query().map_or("/", |target| target.as_str()),
-    );
-    let status = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    (
-        status,
-        [(header::CONTENT_TYPE, answer.content_type)],
-        answer.body,
-    )
+/// Serves `/`, `/status`, `/metrics`, `/live` and `/ready`, and with the token `POST /retry`, `/give-up` and the others.
+async fn operate(
+    State((engine, admin)): State<(Arc<Engine>, Arc<AdminApi>)>,
+    head: Parts,
+    body: Bytes,
+) -> Result<Response<String>, StatusCode> {
+    let request = Request::from_parts(head, body);
+    let answer = spawn_blocking(move || engine.answer_admin(&admin, &request)).await;
+    Ok(answer
+        .map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?
+        .into())
 }
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
+    let token_file = env::args()
+        .nth(1)
+        .ok_or("name a file with the admin token")?;
+    let admin = AdminApi::new(&fs::read_to_string(token_file)?)?;
     let broker = broker_with_orders()?;
     // Created first, so that a signal during startup is not missed.
     let shutdown = keyway::shutdown_signal();
@@ -58,8 +77,8 @@ async fn main() -> Result<(), BoxError> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     println!("http://{}/", listener.local_addr()?);
     let app = Router::new()
-        .fallback(status)
-        .with_state(Arc::clone(&engine));
+        .fallback(operate)
+        .with_state((Arc::clone(&engine), Arc::new(admin)));
     // The server ends after the engine, so that the probes respond during the shutdown, and a failed engine ends the process.
     let watched = Arc::clone(&engine);
     let server = axum::serve(listener, app)
@@ -77,9 +96,13 @@ fn broker_with_orders() -> Result<MockBroker, BoxError> {
     let producer: BaseProducer = ClientConfig::new()
         .set("bootstrap.servers", broker.bootstrap())
         .create()?;
-    for customer in ["ann", "bob", "ann"] {
+    let customers = ["ann", "bob", "ann", "cat", "cat"];
+    for (customer, card) in customers
+        .into_iter()
+        .zip(["ok", "ok", "ok", "declined", "ok"])
+    {
         producer
-            .send(BaseRecord::to("orders").key(customer).payload("{}"))
+            .send(BaseRecord::to("orders").key(customer).payload(card))
             .map_err(|(error, _)| error)?;
     }
     producer.flush(Duration::from_secs(30))?;

@@ -36,6 +36,7 @@
 //! | order records across topics | [`Causal`] |
 //! | pause, resume or shut down gracefully | [`Engine`], [`Report`] |
 //! | monitor a consumer | [`Health`], [`Status`], [`Observer`], [`Tracing`], [`metrics`] |
+//! | retry or give up a stuck record over HTTP | [`Engine::answer_admin`], [`AdminApi`] |
 //! | read or reset a group's offsets | [`group::Group`] |
 //! | test without a broker | [`testing`] |
 #![cfg_attr(
@@ -85,6 +86,9 @@ pub mod __private {
         all_groups, auto_create_topic, group_rights, topic_rights, topics_matching, topics_read_by,
         transaction_log_error,
     };
+    pub use crate::engine::admin_api::{
+        AdminHooks, AdminRequest, Hosts, Token, admin_api, answer_admin, host_name, set_limits,
+    };
     #[cfg(feature = "serde")]
     pub use crate::engine::for_command::*;
     pub use crate::engine::for_receipts::*;
@@ -94,6 +98,7 @@ pub mod __private {
     pub use crate::testing::engine::cluster::admin as test_kit;
 }
 
+pub use http;
 pub use keyway_causal::TopicId;
 pub use keyway_core::{Adaptive, Exhausted, LimitReason, Ordering};
 pub use keyway_offsets::KeySelector;
@@ -130,6 +135,7 @@ pub use config::retry::Retry;
 pub use config::route::Route;
 pub use config::tenants::Tenants;
 pub use engine::Engine;
+pub use engine::admin_api::{AdminApi, AdminApiError};
 #[cfg(feature = "serde")]
 pub use engine::builder::settings::Settings;
 pub use engine::builder::{Builder, Keyway};

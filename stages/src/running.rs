@@ -1,5 +1,7 @@
 //! Starts an application on a cluster, and provides the handle to its engines.
 
+mod http;
+
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -9,7 +11,7 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-use keyway::{Answer, ClientConfig, Engine, StartError};
+use keyway::{ClientConfig, Engine, StartError};
 
 use crate::application::Application;
 use crate::error::StageError;
@@ -112,62 +114,6 @@ impl Running {
     pub fn engine(&self, stage: &str) -> Option<&Engine> {
         self.engines()
             .find_map(|(name, engine)| (name == stage).then_some(engine))
-    }
-
-    /// Responds to an HTTP request for the whole application, like [`Engine::answer`]. `/metrics` has the series of all
-    /// stages, and `/live` and `/ready` fail if those of any stage do. A stage's own paths and page are below `/STAGE/`.
-    #[doc(alias("respond", "http", "metrics"))]
-    pub fn answer(&self, method: &str, path_and_query: &str) -> Answer {
-        self.route(method, path_and_query, Engine::answer)
-    }
-
-    /// Responds like [`answer`](Self::answer), with all error texts, as [`Engine::answer_with_errors`] does.
-    pub fn answer_with_errors(&self, method: &str, path_and_query: &str) -> Answer {
-        self.route(method, path_and_query, Engine::answer_with_errors)
-    }
-
-    fn route(
-        &self,
-        method: &str,
-        path_and_query: &str,
-        answer: fn(&Engine, &str, &str) -> Answer,
-    ) -> Answer {
-        let target = path_and_query.trim_start_matches('/');
-        let (first, rest) = target.split_at(target.find(['/', '?']).unwrap_or(target.len()));
-        let is_own_path = matches!(first, "metrics" | "live" | "ready") && !rest.starts_with('/');
-        if let Some(engine) = self.engine(first).filter(|_| !is_own_path) {
-            return answer(engine, method, rest);
-        }
-        match first {
-            _ if !["GET", "HEAD"].contains(&&*method.to_ascii_uppercase()) => {
-                Answer::text(405, "only GET and HEAD are allowed")
-            }
-            "metrics" => Engine::combined_metrics(self.engines().map(|(_, engine)| engine)),
-            "live" | "ready" => {
-                let answers = self
-                    .engines()
-                    .map(|(name, engine)| (name, engine.answer(method, target)));
-                let failed: String = answers
-                    .filter(|(_, answer)| answer.status != 200)
-                    .map(|(name, answer)| format!("{name}: {}", answer.body))
-                    .collect();
-                if failed.is_empty() {
-                    Answer::text(200, first)
-                } else {
-                    Answer::text(503, failed)
-                }
-            }
-            _ => {
-                let pages: String = self
-                    .engines()
-                    .map(|(name, _)| format!(", /{name}/"))
-                    .collect();
-                Answer::text(
-                    404,
-                    format!("no such path: there are /metrics, /live, /ready{pages}"),
-                )
-            }
-        }
     }
 
     /// Returns true if every stage has joined its group, has restored its state, and is healthy.

@@ -5,6 +5,7 @@
 //! Tests wait for conditions. The few fixed durations are inputs, such as the length of an outage or the time of a slow
 //! handler.
 
+mod admin_api;
 mod alerts;
 mod back_pressure;
 mod batches;

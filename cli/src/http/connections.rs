@@ -6,18 +6,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{self, HeaderName, HeaderValue};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Response, StatusCode};
+use hyper::{Method, Response};
 use hyper_util::rt::TokioIo;
+use keyway::__private::Hosts;
 use keyway::Answer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-use super::hosts::{self, Hosts};
 use super::{Request, text};
 
 /// Max concurrent connections. Probes, scrapers and a team's browsers need a handful.
@@ -35,22 +34,13 @@ const MAX_BODY_BYTES: usize = 4 * 1024;
 /// The backoff after a failed accept, for example when file descriptors run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Headers on every response. The CSP lets the page run its own script and call its own server, and nothing else.
-const COMMON_HEADERS: [(HeaderName, &str); 3] = [
-    (header::CACHE_CONTROL, "no-store"),
-    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    (
-        header::CONTENT_SECURITY_POLICY,
-        "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; img-src data:; connect-src 'self'; \
-         base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-    ),
-];
-
 pub(super) type Handler = Box<dyn Fn(&Request) -> Answer + Send + Sync>;
 
 /// The part of the server that all connections share.
 pub(super) struct ServerState {
     pub(super) hosts: Hosts,
+    /// True if the server listens on loopback only. Otherwise scrapers may use host names that we don't know.
+    pub(super) is_loopback_only: bool,
     pub(super) handler: Handler,
 }
 
@@ -79,7 +69,7 @@ pub(super) async fn accept(socket: TcpListener, state: Arc<ServerState>) {
 
 async fn serve_connection(stream: TcpStream, peer: IpAddr, state: Arc<ServerState>) {
     let service = service_fn(|request| async {
-        Ok::<_, Infallible>(response(state.respond(request, peer).await))
+        Ok::<_, Infallible>(Response::<String>::from(state.respond(request, peer).await))
     });
     let connection = http1::Builder::new()
         .keep_alive(false)
@@ -100,10 +90,10 @@ impl ServerState {
             }
             Err(_) => return text(400, "the body can't be read"),
         };
-        let is_for_known_host = self.hosts.allows(&head.headers);
-        if self.hosts.is_loopback_only() && !is_for_known_host {
-            return text(403, hosts::UNKNOWN_HOST);
-        }
+        let is_for_known_host = match self.hosts.check(&head.headers) {
+            Err(rejection) if self.is_loopback_only => return rejection,
+            checked => checked.is_ok(),
+        };
         // hyper omits the response body for HEAD.
         let method = match head.method {
             Method::HEAD => Method::GET,
@@ -125,18 +115,4 @@ impl ServerState {
         let answer = tokio::task::spawn_blocking(move || (state.handler)(&request)).await;
         answer.unwrap_or_else(|_| text(500, "the request has failed: see the log"))
     }
-}
-
-fn response(answer: Answer) -> Response<Full<Bytes>> {
-    let status = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = Response::new(Full::from(answer.body));
-    *response.status_mut() = status;
-    let challenge = (header::WWW_AUTHENTICATE, "Bearer");
-    let headers = COMMON_HEADERS
-        .into_iter()
-        .chain([(header::CONTENT_TYPE, answer.content_type)])
-        .chain((status == StatusCode::UNAUTHORIZED).then_some(challenge));
-    let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
-    response.headers_mut().extend(headers);
-    response
 }

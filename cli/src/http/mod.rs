@@ -6,8 +6,8 @@
 //! - `address` parses and binds the listen address
 //! - `client` is the HTTP client, for the commands that call a server
 //! - `connections` accepts connections, and limits their number, request size and lifetime
-//! - `hosts` rejects cross-site requests
-//! - `token` authorizes admin requests
+//! - `hosts` lists this server's names
+//! - `token` reads the admin token
 
 mod address;
 pub(crate) mod client;
@@ -15,6 +15,7 @@ mod connections;
 mod hosts;
 mod token;
 
+use std::borrow::Cow;
 use std::net::{IpAddr, TcpListener};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -22,11 +23,13 @@ use std::{io, thread};
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
+use keyway::__private::{AdminRequest, Hosts};
+pub(crate) use keyway::__private::{Token, host_name};
 use keyway::Answer;
 
 pub(crate) use self::address::{ListenAddress, address};
-pub(crate) use self::hosts::{host_name, local_host_name};
-pub(crate) use self::token::Token;
+pub(crate) use self::hosts::local_host_name;
+pub(crate) use self::token::read_token;
 use crate::output::error::CliError;
 
 /// Max concurrent `POST` requests. Operators send them one at a time.
@@ -42,7 +45,7 @@ pub(crate) struct Request {
     pub(crate) method: String,
     /// The path with its query.
     pub(crate) target: String,
-    pub(crate) body: Vec<u8>,
+    body: Vec<u8>,
     headers: HeaderMap,
     /// True if `Host` is an address, or a name of this server.
     is_for_known_host: bool,
@@ -51,9 +54,19 @@ pub(crate) struct Request {
 }
 
 impl Request {
+    pub(crate) fn for_admin_api(&self) -> AdminRequest<'_> {
+        AdminRequest {
+            method: &self.method,
+            target: &self.target,
+            headers: Cow::Borrowed(&self.headers),
+            body: &self.body,
+            is_local: self.is_local(),
+        }
+    }
+
     /// Returns true if the client is on this host. A sidecar or another local proxy connects from loopback too, for
     /// anyone, and so does a browser for a page that uses DNS rebinding.
-    pub(crate) fn is_local(&self) -> bool {
+    fn is_local(&self) -> bool {
         let mut names = self.headers.keys().map(HeaderName::as_str);
         let is_proxied = names.any(|name| {
             matches!(name, "forwarded" | "via" | "x-real-ip") || name.starts_with("x-forwarded-")
@@ -63,14 +76,15 @@ impl Request {
 }
 
 /// Returns a one-line plain-text response.
-pub(crate) fn text(status: u16, line: impl std::fmt::Display) -> Answer {
+fn text(status: u16, line: impl std::fmt::Display) -> Answer {
     Answer::text(status, line.to_string())
 }
 
 /// A bound socket that is not being served yet.
 pub(crate) struct Listener {
     socket: TcpListener,
-    hosts: hosts::Hosts,
+    hosts: Hosts,
+    is_loopback_only: bool,
 }
 
 impl Listener {
@@ -81,8 +95,15 @@ impl Listener {
                 "--http {address}: {error}. Name a free port on an address of this machine, or port 0 for any free one"
             ))
         })?;
-        let hosts = hosts::Hosts::new(address, names);
-        Ok(Self { socket, hosts })
+        Ok(Self {
+            socket,
+            hosts: hosts::known(names),
+            is_loopback_only: address.is_loopback(),
+        })
+    }
+
+    pub(crate) fn hosts(&self) -> Hosts {
+        self.hosts.clone()
     }
 
     /// Logs the address, and serves until the process exits.
@@ -97,7 +118,11 @@ impl Listener {
     }
 
     fn spawn(self, handler: connections::Handler) -> io::Result<Server> {
-        let Self { socket, hosts } = self;
+        let Self {
+            socket,
+            hosts,
+            is_loopback_only,
+        } = self;
         let address = socket.local_addr()?;
         socket.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -108,7 +133,11 @@ impl Listener {
             let _guard = runtime.enter();
             tokio::net::TcpListener::from_std(socket)?
         };
-        let state = Arc::new(connections::ServerState { hosts, handler });
+        let state = Arc::new(connections::ServerState {
+            hosts,
+            is_loopback_only,
+            handler,
+        });
         let server = Server(Arc::downgrade(&state));
         thread::Builder::new()
             .name("keyway-http".to_owned())

@@ -47,7 +47,7 @@ impl Serve {
                 "--http-admin needs --http, such as --http 9464".to_owned(),
             ));
         }
-        self.http_admin.as_deref().map(Token::read).transpose()
+        self.http_admin.as_deref().map(http::read_token).transpose()
     }
 
     /// Binds the port. `source` is where the address was configured.

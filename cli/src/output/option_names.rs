@@ -2,6 +2,8 @@
 
 /// The settings whose option has another name. Any other has the same name, with hyphens, or no option.
 const RENAMED: &[(&str, &str)] = &[
+    ("AdminApi::allow_host", "--http-host"),
+    ("AdminApi::new", "--http-admin"),
     (
         "Builder::oauth_token",
         "--oauth-token-file or --oauth-token-command",

@@ -12,7 +12,6 @@ mod log_lines;
 mod observer;
 mod private_file;
 mod record_file;
-mod rejections;
 mod resumed;
 mod summary;
 mod torn_tail;
@@ -24,6 +23,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keyway::__private::admin_api;
 use keyway::group::OpenTransactions;
 use signal_hook::consts::SIGHUP;
 use signal_hook::iterator::Signals;
@@ -106,14 +106,15 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
                 .reload_on_sighup(hangups, command_line, Arc::clone(&resolved));
         reloading.map_err(signal_error)?;
     }
-    let admin = Admin {
-        engine: Arc::clone(&engine),
-        token: plan.token,
-        tuning,
-        signals: sender,
-        rejections: rejections::RejectionLog::default(),
-    };
-    let server = listener.map(|listener| listener.serve(move |request| admin.respond(request)));
+    let server = listener.map(|listener| {
+        let admin = Admin {
+            engine: Arc::clone(&engine),
+            api: admin_api(plan.token, listener.hosts()),
+            tuning,
+            signals: sender,
+        };
+        listener.serve(move |request| admin.respond(request))
+    });
     let server = server.transpose()?;
 
     let (children, limits) = (plan.children, engine.limits());

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::{io, thread};
 
-use keyway::__private::check_rate;
-use keyway::{LimitError, Limits, Rate};
+use keyway::__private::set_limits;
+use keyway::{LimitError, Limits};
 use signal_hook::iterator::Signals;
 
 use crate::handlers::{Concurrency, HandlerKind};
@@ -22,29 +22,12 @@ pub(super) struct RuntimeLimits {
 }
 
 impl RuntimeLimits {
-    /// Sets the given limits, or neither if one is invalid. A rate of `Some(None)` removes the rate limit. Returns a
-    /// confirmation message.
-    pub(super) fn set(
-        &self,
-        concurrency: Option<u32>,
-        rate: Option<Option<Rate>>,
-    ) -> Result<String, LimitError> {
-        if let Some(Some(rate)) = rate {
-            check_rate(rate).map_err(LimitError::OutOfRange)?;
-        }
-        let mut done = Vec::new();
-        if let Some(concurrency) =
-            concurrency.map(|requested| self.handler.effective_concurrency(requested))
-        {
-            self.concurrency.configure(concurrency, &self.limits)?;
-            self.handler.raise_file_limit(concurrency);
-            done.push(format!("concurrency is {concurrency}"));
-        }
-        if let Some(rate) = rate {
-            self.limits.set_rate(rate)?;
-            done.push(rate.map_or("rate is off".to_owned(), |rate| format!("rate is {rate}")));
-        }
-        Ok(done.join(", "))
+    /// Sets the concurrency of the engine and of the handler, and returns the one that is in effect.
+    pub(super) fn set_concurrency(&self, requested: u32) -> Result<u32, LimitError> {
+        let concurrency = self.handler.effective_concurrency(requested);
+        self.concurrency.configure(concurrency, &self.limits)?;
+        self.handler.raise_file_limit(concurrency);
+        Ok(concurrency)
     }
 
     /// Reloads the configuration on each SIGHUP. This runs on its own thread, since reading a file may block.
@@ -73,7 +56,12 @@ impl RuntimeLimits {
     fn reload(&self, command_line: &CommandLine, running: &Resolved) -> Result<(), String> {
         let read = Resolved::of(command_line).map_err(|error| error.message().to_owned())?;
         let args = &read.options.args;
-        let done = self.set(Some(args.concurrency), Some(args.rate));
+        let done = set_limits(
+            &self.limits,
+            Some(args.concurrency),
+            Some(args.rate),
+            |calls| self.set_concurrency(calls),
+        );
         let done = done.map_err(|error| error.to_string())?;
         let [concurrency_from, rate_from] = RELOADABLE.map(|name| read.source(name).to_string());
         tracing::info!(concurrency_from, rate_from, "SIGHUP: {done}");

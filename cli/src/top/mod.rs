@@ -35,7 +35,7 @@ use self::source::Source;
 use self::terminal::{Key, Terminal};
 use crate::cluster::monitor::GroupMonitor;
 use crate::cluster::{CommandError, Target, finish_command, polling};
-use crate::http::Token;
+use crate::http::read_token;
 use crate::output::error::CliError;
 use crate::output::{exit, print_json, print_text};
 
@@ -113,7 +113,7 @@ impl Top {
             sender,
             events,
         };
-        let token = args.http_admin.as_deref().map(Token::read).transpose()?;
+        let token = args.http_admin.as_deref().map(read_token).transpose()?;
         // The URLs are not parsed by clap, whose errors would quote a password in a URL.
         let urls: Result<Vec<Uri>, _> = args.urls.iter().map(|text| remote::url(text)).collect();
         for url in urls.map_err(CliError::BadInput)? {

@@ -1,4 +1,4 @@
-//! `Debug` that shows keys, values and headers as text, so that a failed assertion can be read.
+//! `Debug` that people can read: keys, values and headers as text, and errors as their message.
 
 use std::fmt::{self, Debug, Formatter};
 
@@ -45,3 +45,17 @@ macro_rules! debug_as_text {
 }
 
 pub(crate) use debug_as_text;
+
+/// Implements `Debug` as `Display`, for an error that `main` may return. Rust prints that with `Debug`, and a variant's
+/// name does not say what to do.
+macro_rules! debug_as_display {
+    ($name:ident) => {
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Display::fmt(self, f)
+            }
+        }
+    };
+}
+
+pub(crate) use debug_as_display;

@@ -16,5 +16,6 @@ pub(crate) mod route;
 pub(crate) mod sequencing;
 pub(crate) mod tenants;
 pub(crate) mod transactional_id;
-#[cfg(feature = "serde")]
+// Without `serde`, only the admin API parses values.
+#[cfg_attr(not(feature = "serde"), allow(dead_code, unreachable_pub))]
 pub(crate) mod units;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::admin::Group;
 pub use crate::admin::wait::OffsetTargets;
-use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
 pub use crate::api::errors::group::partition_list;
 use crate::api::errors::stop::StopReason;
@@ -15,7 +14,6 @@ use crate::cluster::kafka::restore::dry_run;
 use crate::cluster::start_error::StartError;
 pub use crate::config::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use crate::config::filter::RecordFilter;
-use crate::config::limits::Rate;
 pub use crate::config::resolved::default_commit_interval;
 pub use crate::config::units::durations::{duration, span, timeout};
 pub use crate::config::units::numbers::{count, number, rate};
@@ -107,11 +105,6 @@ pub fn stored_error(error: &str) -> &str {
 /// Returns true if this value of a client property is not a secret.
 pub fn is_harmless(property: &str, value: &str) -> bool {
     crate::kafka::is_harmless(property, value)
-}
-
-/// Checks that an engine would accept this rate.
-pub fn check_rate(rate: Rate) -> Result<(), BuildError> {
-    rate.check("rate")
 }
 
 /// Checks the client properties as [`Keyway::start`] does, without reaching a broker.

@@ -1,5 +1,6 @@
 //! The handle of a running engine.
 
+pub(crate) mod admin_api;
 pub(crate) mod builder;
 mod fetch_sample;
 #[cfg(feature = "serde")]
@@ -41,7 +42,7 @@ use crate::status::snapshot::{SharedStatus, Status};
 
 /// A running engine.
 ///
-/// Its methods never wait, except [`Engine::wait`], [`Engine::commit`], [`Engine::give_up`] and those that retry or probe.
+/// Its methods never wait, except [`Engine::wait`], [`Engine::commit`], [`Engine::give_up`], [`Engine::answer_admin`] and those that retry or probe.
 /// Dropping it asks the engine to stop within 10 s, and does not wait either.
 ///
 /// So an engine must be kept in a variable:
@@ -67,8 +68,8 @@ pub struct Engine {
     runtime: Option<Handle>,
 }
 
-/// Timeout of the graceful stop when an `Engine` is dropped.
-const DROP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of the graceful stop when an `Engine` is dropped, or gets `POST /stop`.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Engine {
     /// Returns what the engine is doing: a snapshot, at most a quarter of a second old.
@@ -84,7 +85,7 @@ impl Engine {
 
     /// Responds to an HTTP request for `/live`, `/ready`, `/metrics`, `/status` or the page at `/`, for use in any
     /// server. It is read-only and never blocks. `docs/monitoring.md` describes the responses. The status hides
-    /// your handlers' errors, which can quote records: see [`answer_with_errors`](Self::answer_with_errors).
+    /// your handlers' errors, which can quote records: [`answer_admin`](Self::answer_admin) shows them to operators.
     ///
     /// ```no_run
     /// # fn serve(engine: &keyway::Engine) {
@@ -94,19 +95,12 @@ impl Engine {
     /// ```
     #[doc(alias("respond", "http"))]
     pub fn answer(&self, method: &str, path_and_query: &str) -> Answer {
-        self.shared_status.answer(
-            method,
-            path_and_query,
-            self.end.is_set(),
-            ErrorTexts::Hidden,
-        )
+        self.read(method, path_and_query, ErrorTexts::Hidden)
     }
 
-    /// Responds like [`answer`](Self::answer), with your handlers' errors in the status. Use it for a client that may
-    /// see records, such as one that your server has authenticated.
-    pub fn answer_with_errors(&self, method: &str, path_and_query: &str) -> Answer {
+    fn read(&self, method: &str, target: &str, errors: ErrorTexts) -> Answer {
         self.shared_status
-            .answer(method, path_and_query, self.end.is_set(), ErrorTexts::Shown)
+            .answer(method, target, self.end.is_set(), errors)
     }
 
     /// Returns one response for `/metrics` with the series of several engines. Each needs a
@@ -326,7 +320,7 @@ impl Engine {
 impl Drop for Engine {
     fn drop(&mut self) {
         if self.end.get().is_none() {
-            self.stop(DROP_TIMEOUT);
+            self.stop(STOP_TIMEOUT);
         }
     }
 }

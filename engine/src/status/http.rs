@@ -3,6 +3,7 @@
 mod json;
 mod page;
 mod redaction;
+mod response;
 pub(crate) mod runbook;
 #[cfg(feature = "serde")]
 mod serialize;
@@ -12,7 +13,7 @@ use crate::kafka::TopicPartition;
 use crate::status::health::{Health, NotReady};
 use crate::status::snapshot::{SharedStatus, Status};
 
-/// An HTTP response; see [`Engine::answer`](crate::Engine::answer).
+/// An HTTP response; see [`Engine::answer`](crate::Engine::answer). It converts into an [`http::Response`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "Response")]

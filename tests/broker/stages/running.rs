@@ -191,6 +191,30 @@ fn forum_example_orders_each_thread() {
 }
 
 #[test]
+fn admin_api_is_below_each_stage() {
+    const TOKEN: &str = "0123456789abcdef";
+    let fixture = Fixture::new(&[COMPACT]);
+    let running = fixture
+        .start(concatenating_stage())
+        .expect("the application starts");
+    let (name, _) = running.engines().next().expect("a stage");
+    let admin = keyway::AdminApi::new(TOKEN).expect("a token");
+    for (path, token, status) in [
+        ("/stop".to_owned(), TOKEN, 405),
+        (format!("/{name}/stop"), "wrong", 401),
+        (format!("/{name}/stop"), TOKEN, 200),
+    ] {
+        let request = keyway::http::Request::post(path)
+            .header("authorization", format!("Bearer {token}"))
+            .body("")
+            .expect("a request");
+        assert_eq!(running.answer_admin(&admin, &request).status, status);
+    }
+    let end = wait::until("all stages to stop", WAIT_TIMEOUT, || running.ended());
+    end.expect("a graceful shutdown");
+}
+
+#[test]
 fn one_endpoint_serves_all_stages() {
     let fixture = Fixture::new(&[COMPACT]);
     fixture.produce_words(&[("a", "x")]);

@@ -1,8 +1,9 @@
-//! Parses human-readable values, for [`Settings`](crate::Settings) and for the `keyway` command.
+//! Parses human-readable values, for `Settings`, the admin API and the `keyway` command.
 
 pub(crate) mod durations;
 pub(crate) mod numbers;
 pub(crate) mod records;
+#[cfg(feature = "serde")]
 pub(crate) mod sizes;
 
 use keyway_offsets::KeySelector;

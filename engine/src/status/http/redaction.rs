@@ -16,7 +16,7 @@ pub(crate) enum ErrorTexts {
 pub(super) fn redacted(status: &Status) -> Status {
     let mut status = status.clone();
     let remedy = match status.member_info.admin_api {
-        None => "",
+        None => ", or read the status with the token of an `AdminApi`",
         Some(false) => ", or read the status from its own host",
         Some(true) => ", or read the status from its own host or with the admin token",
     };

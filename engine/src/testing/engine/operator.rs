@@ -30,7 +30,8 @@ impl TestEngine {
         self.respond(method, path_and_query, ErrorTexts::Hidden)
     }
 
-    /// Responds to an HTTP request, as [`Engine::answer_with_errors`](crate::Engine::answer_with_errors) does.
+    /// Responds like [`answer`](Self::answer), with the error texts that [`Engine::answer_admin`](crate::Engine::answer_admin)
+    /// shows to a client with the token.
     pub fn answer_with_errors(&mut self, method: &str, path_and_query: &str) -> Answer {
         self.respond(method, path_and_query, ErrorTexts::Shown)
     }

@@ -46,7 +46,7 @@ function notDeferred(trouble, status) {
 
 // The sentence and the command for an operator's action. Only commands that lose nothing get a Copy button.
 function action(status, text, path, method, isLossy = false) {
-  if (status.admin_api == null) return {text: `${text} with ${method}.`};
+  if (status.admin_api == null) return {text: `${text} with ${method}, or with POST /${path} if the service has an AdminApi.`};
   if (!status.admin_api) return {text: `${text}. That takes the admin API, which --http-admin turns on.`};
   return {text: `${text}:`, command: `curl -X POST -H "Authorization: Bearer $(cat TOKENFILE)" ${quoted(HERE + path)}`, isLossy};
 }

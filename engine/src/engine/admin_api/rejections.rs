@@ -3,7 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use keyway::Answer;
+use crate::base::runbook;
+use crate::status::http::Answer;
 
 /// The max number of lines in each [`WINDOW`].
 const MAX_LINES: u32 = 10;
@@ -16,7 +17,7 @@ const ACTIONS: [&str; 7] = [
 ];
 
 /// The start of the current window, and the rejections in it.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct RejectionLog(Mutex<Option<(Instant, u32)>>);
 
 impl RejectionLog {
@@ -38,7 +39,7 @@ impl RejectionLog {
                 .unwrap_or("unknown"),
             status = response.status,
             not_logged,
-            runbook = crate::output::log::SETTINGS,
+            runbook = runbook::SETTINGS,
             "an admin request was rejected"
         );
     }
