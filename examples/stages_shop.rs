@@ -129,7 +129,7 @@ pub(crate) async fn run(mut cluster: Cluster) -> Result<(), Box<dyn Error>> {
         running.ended().is_some() || (all_have(&totals, total) && all_have(&reminders, reminder))
     })
     .await?;
-    // Stop immediately. A real service would pass `tokio::signal::ctrl_c()` as the shutdown signal.
+    // Stop immediately. A real service would call `run_until_signal`.
     running.run_until(async {}, Duration::from_secs(10)).await?;
     println!("Each has the total {total}, and one reminder of {reminder}.");
     cluster.clean_up().await

@@ -139,7 +139,7 @@ pub use engine::admin_api::{AdminApi, AdminApiError};
 #[cfg(feature = "serde")]
 pub use engine::builder::settings::Settings;
 pub use engine::builder::{Builder, Keyway};
-#[cfg(feature = "signal")]
+#[cfg(all(feature = "signal", unix))]
 pub use engine::signal::shutdown_signal;
 pub use kafka::{
     ClientError, ConfigError, DeniedWhat, ErrorCode, OauthToken, TopicPartition, partition_of,

@@ -202,7 +202,7 @@ impl Running {
         }
     }
 
-    /// Waits until `signal` completes, such as `tokio::signal::ctrl_c()`, or a stage fails. Then stops all stages with
+    /// Waits until `signal` completes or a stage fails. Then stops all stages with
     /// the timeout `within`, and waits for them.
     ///
     /// # Errors
@@ -229,14 +229,14 @@ impl Running {
         self.ended().unwrap_or(Ok(()))
     }
 
-    /// Like [`run_until`](Self::run_until), for SIGTERM or Ctrl-C. Needs the feature `signal`.
+    /// Like [`run_until`](Self::run_until), for SIGTERM or Ctrl-C. Needs the default feature `signal`.
     ///
     /// # Errors
     /// The error of a stage that has failed.
     ///
     /// # Panics
     /// As [`keyway::shutdown_signal`].
-    #[cfg(feature = "signal")]
+    #[cfg(all(feature = "signal", unix))]
     pub async fn run_until_signal(&self, within: Duration) -> Result<(), StageError> {
         self.run_until(keyway::shutdown_signal(), within).await
     }

@@ -77,6 +77,7 @@ mod patterns;
 // check: overlap
 mod producer_replacement;
 mod reader;
+mod readme;
 mod replay_identity;
 mod requests;
 // check: consumer-protocol

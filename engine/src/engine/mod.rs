@@ -7,7 +7,7 @@ mod fetch_sample;
 pub(crate) mod for_command;
 pub(crate) mod for_receipts;
 pub(crate) mod for_stages;
-#[cfg(feature = "signal")]
+#[cfg(all(feature = "signal", unix))]
 pub(crate) mod signal;
 mod start;
 mod startup_log;
@@ -55,7 +55,7 @@ use crate::status::snapshot::{SharedStatus, Status};
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "dropping it stops the engine: keep it, and await `run_until` or `finished`"]
+#[must_use = "dropping it stops the engine: keep it, and await `run_until_signal` or `finished`"]
 pub struct Engine {
     pub(crate) inbox: InboxSender,
     clock: Clock,
@@ -260,8 +260,8 @@ impl Engine {
     }
 
     /// Runs until `signal` is ready, then [stops](Engine::stop) `within` this time and waits for the end. Returns
-    /// earlier if the engine ends by itself. The signal's value is ignored, so you can pass `tokio::signal::ctrl_c()`
-    /// directly.
+    /// earlier if the engine ends by itself. The signal's value is ignored. For SIGTERM and Ctrl-C, use
+    /// `run_until_signal`.
     ///
     /// # Errors
     /// The reason, if the engine ended without being asked to.

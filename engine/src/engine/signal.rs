@@ -10,7 +10,7 @@ use super::Engine;
 use crate::api::errors::stop::{Report, StopReason};
 use crate::base::runbook;
 
-/// Returns a future that completes at SIGTERM or SIGINT (Ctrl-C). Needs the feature `signal`.
+/// Returns a future that completes at SIGTERM or SIGINT (Ctrl-C). Needs the default feature `signal`.
 ///
 /// From this call on, neither signal ends the process any more. Every such future completes, so an engine and a server can
 /// each have their own.
@@ -36,7 +36,7 @@ pub fn shutdown_signal() -> impl Future<Output = ()> + Send + 'static {
 }
 
 impl Engine {
-    /// Runs until SIGTERM or Ctrl-C, then [stops](Engine::stop) `within` this time and waits for the end. Needs the feature
+    /// Runs until SIGTERM or Ctrl-C, then [stops](Engine::stop) `within` this time and waits for the end. Needs the default feature
     /// `signal`.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Runs one of the services on a cluster, until Ctrl-C.
+//! Runs one of the services on a cluster, until SIGTERM or Ctrl-C.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ async fn main() -> Result<()> {
     tracing_subscriber::fmt().init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let stop = tokio::signal::ctrl_c();
+    let stop = keyway::shutdown_signal();
     match arguments[..] {
         ["http", brokers, url] => http::run(brokers, Bank::at(url)?, stop).await,
         ["sqlite", brokers, file] => sqlite::run(brokers, file.into(), stop).await,
