@@ -28,7 +28,7 @@ const BEARER_HEADERS: [(&str, &str); 2] = [
 ];
 
 /// Why a [`Registry`](crate::Registry) can't be created.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum SetupError {
     /// A property is missing or invalid.
@@ -42,6 +42,13 @@ pub enum SetupError {
     /// The threads that query the registry can't be started.
     #[error("a thread for the schema registry can't be started: {0}")]
     Threads(#[source] std::io::Error),
+}
+
+/// Same as `Display`, so that the advice is shown when `main` or `unwrap` prints the error.
+impl std::fmt::Debug for SetupError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }
 
 fn invalid(property: &'static str, problem: impl Into<String>) -> SetupError {

@@ -1,10 +1,11 @@
 //! Errors from starting an engine.
 
+use crate::base::debug_text::debug_as_display;
 use crate::kafka::ClientError;
 use crate::workers::WorkersError;
 
 /// Why [`Keyway::start`](crate::Keyway::start) could not start an engine.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// librdkafka rejects the configuration.
@@ -28,6 +29,8 @@ pub enum StartError {
     #[error("could not start the workers: {0}")]
     Workers(String),
 }
+
+debug_as_display!(StartError);
 
 impl From<WorkersError> for StartError {
     fn from(error: WorkersError) -> Self {

@@ -44,11 +44,12 @@ use self::diagnose::{ALIASES, has_tls};
 pub(crate) use self::rules::{check_builder_property, may_create_topics};
 pub(crate) use self::validate::checked_properties;
 pub(crate) use self::variables::{UNEXPANDED_VARIABLE as VARIABLE, has_variable};
+use crate::base::debug_text::debug_as_display;
 use crate::base::runbook;
 use crate::base::setting_names::{Advice, option_of};
 
 /// An invalid Kafka client property.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The value would break one of the engine's guarantees.
@@ -99,6 +100,8 @@ pub enum ConfigError {
         alias: &'static str,
     },
 }
+
+debug_as_display!(ConfigError);
 
 /// librdkafka's keywords for the values of the properties checked here.
 const KEYWORDS: &[&str] = &[

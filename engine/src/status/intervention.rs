@@ -7,6 +7,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use keyway_core::Timestamp;
 
 use crate::api::context::RecordId;
+use crate::base::debug_text::debug_as_display;
 
 /// Deadline for the member loop to pick a request up. It iterates at least ten times a second.
 const PICKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +45,7 @@ Self::Queued => "the retry is queued, but does not start while the circuit break
 }
 
 /// Why a record could not be given up or retried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InterventionError {
     /// Usually another member has the partition, or the group is rebalancing.
@@ -62,6 +63,8 @@ pub enum InterventionError {
     #[error("the engine's thread did not respond in time: check the status, and try again")]
     TimedOut,
 }
+
+debug_as_display!(InterventionError);
 
 pub(crate) type Reply<T = Intervention> = Result<T, InterventionError>;
 

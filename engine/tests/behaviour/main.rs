@@ -38,6 +38,7 @@ mod external_offsets;
 mod failures;
 #[cfg(feature = "serde")]
 mod filters;
+mod first_program;
 mod health;
 mod hooks;
 mod idle;

@@ -47,7 +47,7 @@ const MAX_LINKS_PER_SPAN: u32 = 1_024;
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An error of the [`Exporter`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExportError {
     /// An environment variable has an invalid value.
@@ -67,6 +67,13 @@ pub enum ExportError {
     /// The receiver was slow or down during shutdown.
     #[error("the OTLP receiver did not take the last spans or metrics within {0:.1?}")]
     Unfinished(Duration),
+}
+
+/// Same as `Display`, so that the advice is shown when `main` or `unwrap` prints the error.
+impl std::fmt::Debug for ExportError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }
 
 /// Exports spans, and optionally metrics, as OTLP over HTTP or HTTPS. Handlers never wait for it.

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::base::debug_text::debug_as_display;
 use crate::base::setting_names::{Advice, Setting, option_of};
 use crate::kafka::ConfigError;
 
 /// An invalid configuration, rejected by [`Builder::build`](crate::Builder::build). The message names the setting and
 /// says what to do.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[derive(Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
     /// A property of librdkafka has a value that the engine can't work with.
@@ -121,6 +122,8 @@ pub enum BuildError {
     )]
     SkipWithCommitOutputs,
 }
+
+debug_as_display!(BuildError);
 
 fn option_prefix(setting: &str) -> String {
     option_of(setting).map_or_else(String::new, |option| format!("{option}: "))

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use crate::base::debug_text::debug_as_display;
 use crate::kafka::{ClientError, ConfigError, DeniedWhat, TopicPartition};
 
 /// A failed admin request, or a failed offset rewrite that changed nothing.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupError {
     /// A property is missing or can't be used.
@@ -126,6 +127,8 @@ pub enum GroupError {
     #[error("{0} is no record's offset: a producer reports offsets only if `acks` is not 0")]
     NegativeOffset(i64),
 }
+
+debug_as_display!(GroupError);
 
 impl GroupError {
     /// Returns a short name of the cause, as in the JSON of the `keyway` command.

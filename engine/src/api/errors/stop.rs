@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use keyway_causal::{CausalStop, StampError};
 
+use crate::base::debug_text::debug_as_display;
 use crate::base::error_text::logged_error;
 use crate::base::setting_names::{Advice, Setting, option_of};
 use crate::kafka::{ClientError, TopicPartition};
@@ -36,7 +37,7 @@ pub struct Report {
 }
 
 /// Why an engine stopped without being asked to.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[derive(Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopReason {
     /// A handler returned [`Failure::stop`](crate::Failure::stop). The record stays incomplete.
@@ -285,6 +286,8 @@ pub enum StopReason {
     },
 }
 
+debug_as_display!(StopReason);
+
 fn no_offset(partition: &TopicPartition, committed: Option<i64>) -> String {
     let remedy = format!(
         "and `auto.offset.reset` is `error`. Stop the group, and choose an offset with `keyway group reset --topic {}:{}`",
@@ -313,7 +316,7 @@ fn acceptance(loss: &str) -> String {
 }
 
 /// The reason why [`Engine::commit`](crate::Engine::commit) did not succeed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
     /// The commit was not acknowledged in time. The engine keeps retrying.
@@ -323,6 +326,8 @@ pub enum CommitError {
     #[error("the engine has ended")]
     Ended,
 }
+
+debug_as_display!(CommitError);
 
 /// The engine's exit result, which any number of threads and tasks can wait for.
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::api::output::{Output, accounted_bytes};
+use crate::base::debug_text::debug_as_display;
 use crate::base::replies::Replies;
 use crate::kafka::{ClientError, NotWritten};
 
@@ -29,7 +30,7 @@ pub struct Receipt {
 }
 
 /// The reason why outputs of [`Engine::send`](crate::Engine::send) are not known to be written.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[derive(Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
     /// Too many earlier outputs are unacknowledged. No output of this call was sent.
@@ -56,6 +57,8 @@ pub enum SendError {
     #[error("the engine has ended")]
     Ended,
 }
+
+debug_as_display!(SendError);
 
 impl SendError {
     pub(crate) fn of(NotWritten { topic, error, .. }: NotWritten) -> Self {

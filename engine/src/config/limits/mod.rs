@@ -18,9 +18,10 @@ pub use self::rate::Rate;
 pub(crate) use self::rate::TopicRates;
 use crate::api::errors::build::{BuildError, in_range};
 use crate::api::subscription::ByTopic;
+use crate::base::debug_text::debug_as_display;
 
 /// The error of a limit that could not be changed.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[derive(Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LimitError {
     /// The number is outside its range.
@@ -41,6 +42,8 @@ pub enum LimitError {
     #[error("the engine has ended")]
     Ended,
 }
+
+debug_as_display!(LimitError);
 
 /// A limit change, sent to the member loop.
 #[derive(Clone, Debug, PartialEq)]
