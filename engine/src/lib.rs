@@ -119,7 +119,7 @@ pub use api::origin::RecordOrigin;
 pub use api::outcome::{BatchOutcome, Outcome, Reason};
 #[cfg(feature = "json")]
 pub use api::output::NotJson;
-pub use api::output::Output;
+pub use api::output::{IntoTopic, Output};
 pub use api::record::{Header, Record, UnreadableHeaders};
 #[cfg(feature = "serde")]
 pub use api::rider::serde_state::{OldState, RiderError, SerdeState};

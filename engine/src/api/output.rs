@@ -1,6 +1,7 @@
 //! Outputs: records that a handler returns to have them sent.
 
 mod acknowledged;
+mod into_topic;
 mod packed;
 pub(crate) mod schema_ids;
 mod topics;
@@ -9,6 +10,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 pub(crate) use self::acknowledged::AcknowledgedTopics;
+pub use self::into_topic::IntoTopic;
 pub(crate) use self::packed::{PackedOutput, PackedOutputs};
 use self::schema_ids::CopiedSchemaIds;
 pub(crate) use self::topics::OutputTopics;
@@ -53,10 +55,10 @@ debug_as_text!(Output: topic, partition, timestamp; key, value, headers; hide sc
 
 impl Output {
     /// Creates an output to this topic. Key and value are null until they are set. To avoid copying the name for each
-    /// output, keep it in an `Arc<str>` and pass a clone.
-    pub fn to(topic: impl Into<Arc<str>>) -> Self {
+    /// output, keep it in an `Arc<str>` and pass that.
+    pub fn to(topic: impl IntoTopic) -> Self {
         Self {
-            topic: topic.into(),
+            topic: topic.into_topic(),
             partition: None,
             key: None,
             value: None,
@@ -73,7 +75,7 @@ impl Output {
     ///
     /// # Errors
     /// When the record's headers are malformed.
-    pub fn copy_of(record: &Record, topic: impl Into<Arc<str>>) -> Result<Self, UnreadableHeaders> {
+    pub fn copy_of(record: &Record, topic: impl IntoTopic) -> Result<Self, UnreadableHeaders> {
         let copy = Self {
             key: record.key().map(<[u8]>::to_vec),
             value: record.value().map(<[u8]>::to_vec),

@@ -1,6 +1,8 @@
 //! Outputs captured by the test kit.
 
 use super::letters::header_text;
+#[cfg(feature = "json")]
+use crate::api::decode::{self, Decode, Part, Undecodable};
 use crate::base::debug_text::debug_as_text;
 use crate::kafka::Outgoing;
 
@@ -40,6 +42,20 @@ impl TestOutput {
                 .collect(),
             timestamp: message.timestamp,
         }
+    }
+
+    /// Deserializes the value from JSON, as [`Record::json`](crate::Record::json) does. Needs the feature `json`.
+    ///
+    /// # Errors
+    /// When the value is null, is not JSON, or does not fit the type.
+    #[cfg(feature = "json")]
+    pub fn json<T: serde::de::DeserializeOwned + 'static>(&self) -> Result<T, Undecodable> {
+        let codec = decode::json::<T>();
+        let decoded = match &self.value {
+            Some(bytes) => codec.decode(bytes),
+            None => codec.decode_null(),
+        };
+        decoded.map_err(|cause| Undecodable::new(Part::Value, cause))
     }
 
     /// The text of the last header with this name. `None` if there is none, or it is not UTF-8.

@@ -21,6 +21,17 @@ pub struct Undecodable {
     cause: FailureSource,
 }
 
+impl Undecodable {
+    pub(crate) fn new(part: Part, cause: Reason) -> Self {
+        let cause = FailureSource(if cause.is_unavailable() {
+            Failure::unavailable(cause)
+        } else {
+            Failure::give_up(cause)
+        });
+        Self { part, cause }
+    }
+}
+
 /// Keeps [`Reason::is_unavailable`].
 impl From<Undecodable> for Reason {
     fn from(Undecodable { part, cause }: Undecodable) -> Self {
@@ -91,10 +102,5 @@ pub(super) fn decode_part<C: Decode>(
         Ok(Err(reason)) => reason,
         Err(panic) => format!("its codec panicked: {panic}").into(),
     };
-    let cause = FailureSource(if cause.is_unavailable() {
-        Failure::unavailable(cause)
-    } else {
-        Failure::give_up(cause)
-    });
-    Err(Undecodable { part, cause })
+    Err(Undecodable::new(part, cause))
 }
