@@ -69,20 +69,15 @@ pub(super) fn wait(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
 /// Returns the result as JSON and as text.
 fn wait_for_record(
     group: &Group,
-    position: &RecordId,
+    record: &RecordId,
     within: Duration,
 ) -> Result<(Value, String), CommandError> {
+    group.wait_for_record(record, within)?;
     let RecordId {
-        ref topic,
+        topic,
         partition,
         offset,
-    } = *position;
-    let record = RecordId {
-        topic: topic.clone(),
-        partition,
-        offset,
-    };
-    group.wait_for_record(&record, within)?;
+    } = record;
     let result = json!({"group": group.id(), "topic": topic, "partition": partition, "offset": offset, "done": true});
     Ok((result, format!("{record} is done.\n")))
 }
