@@ -54,8 +54,7 @@ impl Resilience {
             let deadline = outage.deadline.get_or_insert(first);
             if deadline.is_due(call, now) {
                 *deadline = Deadline::after(deadline.wait.saturating_mul(2), now);
-                blockage.record_trial(now);
-                self.overdue_probe = Some(call.at);
+                (blockage.trial_at, self.overdue_probe) = (Some(now), Some(call.at));
                 return true;
             }
         }
