@@ -39,7 +39,11 @@ impl Resilience {
             && self.config.retry.exhausted == Exhausted::DeadLetter
             && !self.config.is_strict
             && self.is_any_breaker_open(call);
-        if !applies {
+        let tenant = self.tenants.as_ref().and_then(|it| it.state(call.tenant));
+        let circuit = tenant.map(|it| &it.circuit).or(self.circuit.as_ref());
+        let limiter = circuit.and_then(|it| it.dead_letter_limiter);
+        // A record that the limit keeps would wait for its next period, even if the outage ends before.
+        if !applies || limiter.is_some_and(|it| it.is_used_up(now)) {
             return false;
         }
         // While no tenant succeeds, the route's deadline stands for all of them.

@@ -3,6 +3,9 @@
 #[cfg(not(on_broker))] // Test clock only: the test asserts exact times.
 #[path = "circuits/bad_keys.rs"] // The broker tests include this file from another folder.
 mod bad_keys;
+#[cfg(not(on_broker))]
+#[path = "circuits/long_outages.rs"]
+mod long_outages;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -38,6 +38,10 @@ impl DeadLetterLimiter {
         self.requested.saturating_sub(self.bound.letters.into())
     }
 
+    pub(crate) fn is_used_up(&self, now: Timestamp) -> bool {
+        now < self.period_ends && self.requested >= self.bound.letters.into()
+    }
+
     /// Returns the time until the next period can start.
     pub(super) fn remaining(&self, now: Timestamp) -> Duration {
         self.period_ends.since(now)
