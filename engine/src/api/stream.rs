@@ -15,6 +15,7 @@ mod ticket;
 use std::collections::VecDeque;
 use std::fmt;
 use std::future::{Future, poll_fn};
+use std::num::NonZeroU32;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -160,6 +161,7 @@ impl fmt::Debug for RecordStream {
 pub struct Ack {
     reply: Option<Reply>,
     is_yielded: bool,
+    is_last_attempt: bool,
     counted: Option<Counted>,
 }
 
@@ -177,11 +179,21 @@ pub(crate) struct Response {
     pub(crate) max_flush_rows: Option<u32>,
 }
 
+impl From<Outcome> for Response {
+    fn from(outcome: Outcome) -> Self {
+        Self {
+            outcome,
+            max_flush_rows: None,
+        }
+    }
+}
+
 impl Ack {
     fn new(reply: Reply) -> Self {
         Self {
             reply: Some(reply),
             is_yielded: false,
+            is_last_attempt: false,
             counted: None,
         }
     }
@@ -220,10 +232,7 @@ impl Ack {
 
     fn send(&mut self, outcome: Outcome) {
         self.leave_gathered_rows();
-        let response = Response {
-            outcome,
-            max_flush_rows: None,
-        };
+        let response = Response::from(outcome);
         // After the engine has stopped the receiver is gone, and the record runs again.
         match self.reply.take() {
             Some(Reply::Handler(sender, _)) => drop(sender.send(response)),
@@ -298,6 +307,8 @@ struct State {
     /// True if a record was yielded, or a flush has begun, since the last signal to flush.
     has_news: bool,
     unseen_flushes: usize,
+    /// The max attempts of the route's records.
+    attempts: Option<NonZeroU32>,
     limit: FlushLimit,
     /// The failed flushes that no member has taken yet, and the number of all whose pauses have not ended.
     failed: Vec<FailedFlush>,
@@ -320,6 +331,9 @@ impl State {
         }
         let (record, mut ack) = self.queued.pop_front()?;
         (ack.is_yielded, ack.counted) = (true, self.limit.count(&record));
+        ack.is_last_attempt = self
+            .attempts
+            .is_some_and(|max| record.attempt() >= max.get());
         self.has_news = true;
         if let Some(ticket) = ack.ticket() {
             self.last_yielded = ticket.id.sequence;
@@ -437,8 +451,9 @@ impl StreamSender {
     }
 
     /// Opens the stream for one member.
-    pub(crate) fn open(self: &Arc<Self>) -> OpenStream {
+    pub(crate) fn open(self: &Arc<Self>, attempts: Option<NonZeroU32>) -> OpenStream {
         let mut state = self.0.lock();
+        state.attempts = attempts;
         state.members += 1;
         state.has_ended = false;
         OpenStream {

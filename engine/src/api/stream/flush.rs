@@ -1,7 +1,6 @@
 //! The rows of one write, and what its result means for each.
 
 use std::fmt;
-use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,9 @@ use super::{Ack, Queue, Reply, Response};
 use crate::api::bounds::BatchHandlerResult;
 use crate::api::failure::{Failure, FailureAction};
 use crate::api::outcome::{BatchOutcome, Outcome};
+
+/// The delay of rows that an error would have given up, so that an outage does not split them at once.
+const SPLIT_DELAY: Duration = Duration::from_secs(1);
 
 /// The [`Ack`]s of rows that a pipeline writes together. Create it when the write begins, and finish it with the result.
 ///
@@ -32,8 +34,6 @@ pub struct Flush {
     acks: Vec<Ack>,
     /// `None` without rows, or if the stream and its engine are gone.
     queue: Option<Arc<Queue>>,
-    /// True for a row that has been singled out by earlier failures.
-    is_isolated: bool,
 }
 
 /// A flush whose rows run again. The stream yields nothing until its member has ended the pause.
@@ -67,8 +67,6 @@ impl Flush {
     /// Begins a flush with `Ack`s of one stream.
     pub fn new(acks: impl IntoIterator<Item = Ack>) -> Self {
         let mut acks = Vec::from_iter(acks);
-        let is_isolated =
-            matches!(&acks[..], [ack] if ack.counted.is_some_and(|it| it.is_isolated));
         let queue = acks.first().and_then(Ack::queue);
         if let Some(queue) = &queue {
             let mut tickets = ByMember::default();
@@ -82,11 +80,7 @@ impl Flush {
                 counted.for_each(|row| state.limit.uncount(row));
             });
         }
-        Self {
-            acks,
-            queue,
-            is_isolated,
-        }
+        Self { acks, queue }
     }
 
     /// Ends the flush with anything that a batch handler may return: one result, or a `Vec` with one for each row.
@@ -94,8 +88,8 @@ impl Flush {
     /// | one result for several rows | effect |
     /// |---|---|
     /// | a permanent failure, such as [`Failure::give_up`] | the rows run again in smaller flushes, until it applies to one alone |
-    /// | any other error | the same, with a pause of 0.1 to 5 s. Only a row that fails alone uses an attempt |
-    /// | [`Failure::overloaded`] | the stream pauses likewise, or for the store's delay. Flushes are half as large, and grow again |
+    /// | any other error | each row has failed an attempt. In place of its last one, it runs again in smaller flushes |
+    /// | [`Failure::overloaded`] | the stream pauses for the store's delay, or 0.1 to 5 s. If that does not help, flushes shrink until they are accepted |
     /// | [`Failure::unavailable`] | each row is retried after a second |
     pub fn finish(self, result: impl BatchHandlerResult) {
         let outcome = match result.into() {
@@ -106,7 +100,8 @@ impl Flush {
             BatchOutcome::Failed(failure) => self.split(failure),
             BatchOutcome::Each(outcomes) if outcomes.len() == self.acks.len() => {
                 self.record_success();
-                self.respond(outcomes.into_iter(), None);
+                let mut outcomes = outcomes.into_iter();
+                self.respond_with(|_| outcomes.next().unwrap_or(Outcome::NotTaken).into());
             }
             BatchOutcome::Each(outcomes) => {
                 let (results, rows) = (outcomes.len(), self.acks.len());
@@ -114,11 +109,11 @@ impl Flush {
             }
             BatchOutcome::All(Outcome::Failed(failure)) => match failure.action() {
                 FailureAction::Overloaded(delay) => self.reject(failure, delay),
-                _ => self.respond(repeat(failure.into()), None),
+                _ => self.respond_all(&failure.into()),
             },
             BatchOutcome::All(outcome) => {
                 self.record_success();
-                self.respond(repeat(outcome), None);
+                self.respond_all(&outcome);
             }
         }
     }
@@ -129,7 +124,7 @@ impl Flush {
 
     fn record_success(&self) {
         if let Some(queue) = &self.queue {
-            queue.update_and_wake(|state| state.limit.record_success());
+            queue.update_and_wake(|state| state.limit.record_success(self.rows()));
         }
     }
 
@@ -151,7 +146,7 @@ impl Flush {
     fn reject(self, failure: Failure, delay: Option<Duration>) {
         let rows = self.rows();
         self.record_failure(&failure, |limit| {
-            let backoff = limit.back_off(rows);
+            let backoff = limit.record_rejection(rows);
             delay.unwrap_or(backoff)
         });
         // No flush can be smaller, so the status should show that the store takes nothing.
@@ -159,36 +154,40 @@ impl Flush {
             1 => Failure::unavailable(failure).into(),
             _ => Outcome::NotTaken,
         };
-        self.respond(repeat(outcome), Some(u32::MAX));
+        self.respond_with(|_| Response {
+            outcome: outcome.clone(),
+            max_flush_rows: Some(u32::MAX),
+        });
     }
 
-    /// Handles a failure that one of the rows may have caused.
+    /// Handles a failure that one of the rows may have caused, so that it gives up no other.
     fn split(self, failure: Failure) {
-        let rows = self.rows();
-        let (may_be_outage, delay) = match failure.action() {
-            FailureAction::Retry(delay) => (true, delay),
-            _ => (false, None),
+        let (rows, outcome) = (self.rows(), Outcome::Failed(failure.clone()));
+        let (is_permanent, rerun) = match failure.action() {
+            FailureAction::Retry(delay) => (false, Outcome::Postpone(delay.unwrap_or(SPLIT_DELAY))),
+            _ => (true, Outcome::NotTaken),
         };
-        // A bad row is paced by its own backoff, and must not slow down the others.
-        if may_be_outage && !self.is_isolated {
-            self.record_failure(&failure, |limit| limit.back_off(rows));
-        } else if rows > 1 {
+        let is_split = |ack: &Ack| rows > 1 && (is_permanent || ack.is_last_attempt);
+        if self.acks.iter().any(is_split) {
             self.record_failure(&failure, |_| Duration::ZERO);
         }
-        let outcome = match rows {
-            1 => failure.into(),
-            _ => delay.map_or(Outcome::NotTaken, Outcome::Postpone),
-        };
-        self.respond(repeat(outcome), Some(rows.div_ceil(2)));
+        self.respond_with(|ack| {
+            let is_split = is_split(ack);
+            Response {
+                outcome: if is_split { &rerun } else { &outcome }.clone(),
+                max_flush_rows: is_split.then_some(rows.div_ceil(2)),
+            }
+        });
     }
 
-    fn respond(self, outcomes: impl Iterator<Item = Outcome>, max_flush_rows: Option<u32>) {
+    fn respond_all(self, outcome: &Outcome) {
+        self.respond_with(|_| outcome.clone().into());
+    }
+
+    fn respond_with(self, mut respond: impl FnMut(&Ack) -> Response) {
         let mut acks = ByMember::default();
-        for (mut ack, outcome) in self.acks.into_iter().zip(outcomes) {
-            let response = Response {
-                outcome,
-                max_flush_rows,
-            };
+        for mut ack in self.acks {
+            let response = respond(&ack);
             match ack.reply.take() {
                 Some(Reply::Member(ticket)) => acks.of(&ticket).push(ticket.respond(response)),
                 Some(Reply::Handler(sender, _)) => drop(sender.send(response)),

@@ -4,18 +4,21 @@
 //!
 //! | limit | halves when | so that |
 //! |---|---|---|
-//! | the stream's | a flush is rejected, or has an error that may be an outage. Successes raise it again | flushes fit a quota |
-//! | a row's own | its flush fails, unless it was rejected | a bad row ends up alone |
+//! | the stream's | flushes are rejected as overloaded, and their size may be the cause. Successes raise it again | flushes fit a quota |
+//! | a row's own | its flush fails, and would otherwise give it up | a bad row ends up alone |
 
 use std::time::Duration;
 
 use crate::api::record::Record;
 
-/// The pause after a failed flush, which doubles until one succeeds, and its max.
+/// The pause after a rejected flush, which doubles until one succeeds, and its max.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// The first success adds this part of the limit, and each further one twice as much. So few flushes exceed a steady quota.
 const FIRST_STEP_PART: u32 = 16;
+
+/// After this many rejections in a row, a size that was accepted before is in doubt too.
+const REJECTIONS_OF_LOWER_QUOTA: u32 = 6;
 
 #[derive(Debug)]
 pub(super) struct FlushLimit {
@@ -23,7 +26,9 @@ pub(super) struct FlushLimit {
     is_active: bool,
     max_rows: u32,
     step: u32,
-    next_pause: Duration,
+    /// The largest flush that has succeeded, and the rejections since the last success.
+    accepted_rows: u32,
+    rejections: u32,
     /// The counted rows that are with the application and in no flush, and the lowest of their own limits.
     gathered: u32,
     max_gathered: u32,
@@ -35,8 +40,6 @@ pub(super) struct FlushLimit {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counted {
     round: u32,
-    /// True if the row has to be flushed alone.
-    pub(super) is_isolated: bool,
 }
 
 impl Default for FlushLimit {
@@ -45,7 +48,8 @@ impl Default for FlushLimit {
             is_active: false,
             max_rows: u32::MAX,
             step: 0,
-            next_pause: PAUSE.0,
+            accepted_rows: 0,
+            rejections: 0,
             gathered: 0,
             max_gathered: u32::MAX,
             round: 0,
@@ -64,10 +68,7 @@ impl FlushLimit {
         let max_rows = self.is_active.then(|| record.message.max_flush_rows())?;
         self.gathered += 1;
         self.max_gathered = self.max_gathered.min(max_rows);
-        Some(Counted {
-            round: self.round,
-            is_isolated: max_rows == 1,
-        })
+        Some(Counted { round: self.round })
     }
 
     /// Records that a row is in a flush, or has its response.
@@ -91,17 +92,28 @@ impl FlushLimit {
         self.is_active = true;
     }
 
-    /// Lowers the stream's limit after a flush of this many rows, and returns the pause before the next.
-    pub(super) fn back_off(&mut self, rows: u32) -> Duration {
-        self.max_rows = self.max_rows.min(rows.div_ceil(2));
-        self.step = self.max_rows.div_ceil(FIRST_STEP_PART);
-        let doubled = PAUSE.1.min(2 * self.next_pause);
-        std::mem::replace(&mut self.next_pause, doubled)
+    /// Records that a flush of this many rows was rejected, and returns the pause before the next.
+    ///
+    /// A store may limit its requests instead of their size, and smaller flushes would then only store less. So the limit falls
+    /// only if a pause has not helped, and no flush of that size was accepted before.
+    pub(super) fn record_rejection(&mut self, rows: u32) -> Duration {
+        let earlier = self.rejections;
+        self.rejections = earlier.saturating_add(1);
+        if earlier >= REJECTIONS_OF_LOWER_QUOTA {
+            self.accepted_rows = 0;
+        }
+        if earlier > 0 && rows > self.accepted_rows {
+            self.max_rows = self.max_rows.min(rows.div_ceil(2));
+            self.step = self.max_rows.div_ceil(FIRST_STEP_PART);
+        }
+        PAUSE
+            .1
+            .min(PAUSE.0.saturating_mul(2_u32.saturating_pow(earlier)))
     }
 
-    pub(super) fn record_success(&mut self) {
+    pub(super) fn record_success(&mut self, rows: u32) {
         self.max_rows = self.max_rows.saturating_add(self.step);
         self.step = self.step.saturating_mul(2);
-        self.next_pause = PAUSE.0;
+        (self.accepted_rows, self.rejections) = (self.accepted_rows.max(rows), 0);
     }
 }

@@ -45,8 +45,16 @@ pub(crate) struct Handlers {
 
 impl Handlers {
     pub(crate) fn new(settings: &Settings, pools: Vec<WorkerPool>, reports: Reports) -> Self {
-        let open_stream =
-            |(id, route): (_, &RoutePlan)| Some((RouteId(id), route.needs.stream.as_ref()?.open()));
+        let open_stream = |(id, route): (_, &RoutePlan)| {
+            Some((
+                RouteId(id),
+                route
+                    .needs
+                    .stream
+                    .as_ref()?
+                    .open(route.retry.policy().attempts),
+            ))
+        };
         Self {
             pools,
             has_batches: Vec::from_iter(settings.routes.iter().map(|it| it.handler.is_batch())),

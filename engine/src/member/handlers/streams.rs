@@ -51,7 +51,7 @@ impl Handlers {
                 if matches!(failure.action(), FailureAction::Overloaded(_)) {
                     core.flush_rejected();
                     tracing::debug!(topic, rows, error, "a flush was rejected as overloaded");
-                } else if rows > 1 {
+                } else {
                     let limiter = cx.shared.log_limiter();
                     log!(
                         limiter.should_log(LineKind::Failed, topic, &error, now),

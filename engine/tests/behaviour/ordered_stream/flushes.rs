@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake};
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use keyway::__private::test_kit;
@@ -39,14 +40,14 @@ impl Pipeline {
 fn flush_until(
     pipeline: &mut Pipeline,
     end: i64,
-    mut write: impl FnMut(&[i64]) -> Outcome,
+    mut write: impl FnMut(&[i64], Duration) -> Outcome,
 ) -> Vec<Vec<i64>> {
     let (mut flushes, mut rows) = (Vec::new(), Vec::new());
     for step in 1..3_000 {
         rows.extend(pipeline.gather());
         if (pipeline.wants_flush() || step % 10 == 0) && !rows.is_empty() {
             let offsets = Vec::from_iter(rows.iter().map(|(record, _)| record.offset()));
-            begin(std::mem::take(&mut rows)).finish(write(&offsets));
+            begin(std::mem::take(&mut rows)).finish(write(&offsets, pipeline.engine.now()));
             flushes.push(offsets);
         }
         if committed_offset(pipeline.engine.advance(SECOND / 10), 0) == Some(end) {
@@ -56,8 +57,8 @@ fn flush_until(
     panic!("a stall after {} flushes", flushes.len());
 }
 
-fn one_attempt_with_dead_letters() -> Builder {
-    let retry = Retry::every(SECOND).attempts(1, Exhausted::DeadLetter);
+fn with_dead_letters(attempts: u32) -> Builder {
+    let retry = Retry::every(SECOND).attempts(attempts, Exhausted::DeadLetter);
     let dead_letters = DeadLetters::headers("dead");
     base_builder().retry(retry).dead_letters(dead_letters)
 }
@@ -70,8 +71,8 @@ fn failed_flush_gives_up_only_its_bad_rows() {
         "bad".into(),
     ];
     for (failure, keys) in failures.iter().flat_map(|it| [(it, 3_u8), (it, 200)]) {
-        for is_ordered in [true, false] {
-            let builder = one_attempt_with_dead_letters().concurrency(200);
+        for (is_ordered, attempts) in [(true, 1), (true, 3), (false, 2)] {
+            let builder = with_dead_letters(attempts).concurrency(200);
             let (builder, records) = if is_ordered {
                 builder.ordered_stream()
             } else {
@@ -85,7 +86,7 @@ fn failed_flush_gives_up_only_its_bad_rows() {
                 .engine
                 .feed_all("t", 0, (0..200_u8).map(|n| ([n % keys], [n])));
             let mut written = Vec::new();
-            flush_until(&mut pipeline, 200, |rows| {
+            flush_until(&mut pipeline, 200, |rows, _| {
                 if rows.contains(&77) || rows.contains(&150) {
                     return failure.clone().into();
                 }
@@ -128,8 +129,8 @@ fn overloaded_flush_is_one_rejection() {
     begin(pipeline.gather()).finish(Failure::overloaded_for(5 * SECOND, "429"));
     pipeline.engine.run().advance(SECOND * 49 / 10);
     assert!(pipeline.gather().is_empty() && !pipeline.wants_flush());
-    let flushes = flush_until(&mut pipeline, 1_000, |_| Outcome::Done);
-    assert_eq!(Vec::from_iter(flushes.iter().map(Vec::len)), [500, 500]);
+    let flushes = flush_until(&mut pipeline, 1_000, |_, _| Outcome::Done);
+    assert_eq!(Vec::from_iter(flushes.iter().map(Vec::len)), [1_000]);
     assert_eq!(pipeline.engine.status().overloaded, 1);
 }
 
@@ -137,13 +138,54 @@ fn overloaded_flush_is_one_rejection() {
 fn flushes_shrink_to_a_quota() {
     let mut pipeline = Pipeline::start(one_attempt_builder(), "");
     pipeline.feed_unique(2_000, 0);
-    let flushes = flush_until(&mut pipeline, 2_000, |rows| match rows.len() {
+    let flushes = flush_until(&mut pipeline, 2_000, |rows, _| match rows.len() {
         ..=100 => Outcome::Done,
         _ => Failure::overloaded("429").into(),
     });
     let accepted = flushes.iter().map(Vec::len).filter(|rows| *rows <= 100);
     assert_eq!(accepted.sum::<usize>(), 2_000);
-    assert!(flushes.len() <= 50, "{} flushes", flushes.len());
+    assert!(
+        flushes.len() <= 3 * 2_000 / 100,
+        "{} flushes",
+        flushes.len()
+    );
+}
+
+/// The store takes one write a second, of any size.
+#[test]
+fn quota_on_requests_keeps_flushes_large() {
+    for failure in [
+        Failure::overloaded("429"),
+        Failure::overloaded_for(SECOND, "429"),
+    ] {
+        let mut pipeline = Pipeline::start(one_attempt_builder().partition_buffer(200), "");
+        pipeline.feed_unique(2_000, 0);
+        let mut next_write_at = Duration::ZERO;
+        flush_until(&mut pipeline, 2_000, |_, now| {
+            if now < next_write_at {
+                return failure.clone().into();
+            }
+            next_write_at = now + SECOND;
+            Outcome::Done
+        });
+        assert!(
+            pipeline.engine.now() <= 23 * SECOND,
+            "{:?}",
+            pipeline.engine.now()
+        );
+    }
+}
+
+#[test]
+fn failing_table_slows_no_other() {
+    let mut pipeline = Pipeline::start(base_builder(), "abcd");
+    for _ in 0..5 {
+        begin(pipeline.gather()).finish(failed());
+        pipeline.engine.advance(20 * SECOND);
+    }
+    begin(pipeline.gather()).finish(failed());
+    pipeline.feed_unique(1_000, 0);
+    assert_eq!(pipeline.gather().len(), 1_000);
 }
 
 #[test]
@@ -158,7 +200,7 @@ fn store_that_rejects_everything_gets_few_flushes() {
         pipeline.engine.advance(SECOND / 10);
     }
     assert!((10..=20).contains(&flushes), "{flushes}");
-    let flushes = flush_until(&mut pipeline, 500, |_| Outcome::Done);
+    let flushes = flush_until(&mut pipeline, 500, |_, _| Outcome::Done);
     assert_eq!(flushes.concat().len(), 500);
     assert!(flushes.len() <= 12, "{} flushes", flushes.len());
 }
