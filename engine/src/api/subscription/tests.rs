@@ -78,22 +78,14 @@ fn internal_topics_are_read_only_by_name() {
     assert!(!subscription.reads("__transaction_state"));
 }
 
-/// One name that is repeated as often takes linear time in any case.
+/// A search of the list for each name would outlast the deadline of the tests.
 #[test]
-fn many_names_are_not_quadratic() {
-    const COUNT: usize = 50_000;
-    let min_time = |distinct: usize| {
-        let names = Vec::from_iter((0..COUNT).map(|index| format!("t{}", index % distinct)));
-        let time = || {
-            let started = std::time::Instant::now();
-            let all = Subscription::of(names.iter().map(String::as_str)).expect("valid names");
-            assert_eq!(all.names().len(), distinct);
-            started.elapsed()
-        };
-        time().min(time())
-    };
-    let (repeated, distinct) = (min_time(1), min_time(COUNT));
-    assert!(distinct < repeated * 100, "{distinct:?}, {repeated:?}");
+fn many_names_are_deduplicated() {
+    const DISTINCT: usize = 200_000;
+    let names = Vec::from_iter((0..2 * DISTINCT).map(|index| format!("t{}", index % DISTINCT)));
+    let all = Subscription::of(names.iter().map(String::as_str)).expect("valid names");
+    assert_eq!(all.names().len(), DISTINCT);
+    assert!(names.iter().all(|name| all.is_named(name)));
 }
 
 #[test]
