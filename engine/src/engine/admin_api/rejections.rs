@@ -33,10 +33,10 @@ impl RejectionLog {
             return;
         }
         let action = target.trim_start_matches('/').split(['/', '?']).next();
+        let action = action.filter(|action| ACTIONS.contains(action));
+        let action = action.unwrap_or("unknown");
         tracing::warn!(
-            action = action
-                .filter(|action| ACTIONS.contains(action))
-                .unwrap_or("unknown"),
+            action,
             status = response.status,
             not_logged,
             runbook = runbook::SETTINGS,
