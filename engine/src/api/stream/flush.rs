@@ -88,7 +88,7 @@ impl Flush {
     /// | one result for several rows | effect |
     /// |---|---|
     /// | a permanent failure, such as [`Failure::give_up`] | the rows run again in smaller flushes, until it applies to one alone |
-    /// | any other error | each row has failed an attempt. In place of its last one, it runs again in smaller flushes |
+    /// | any other error | each row has failed an attempt. If no flush succeeds, and in place of its last attempt, it runs again in smaller flushes |
     /// | [`Failure::overloaded`] | the stream pauses for the store's delay, or 0.1 to 5 s. If that does not help, flushes shrink until they are accepted |
     /// | [`Failure::unavailable`] | each row is retried after a second |
     pub fn finish(self, result: impl BatchHandlerResult) {
@@ -171,11 +171,14 @@ impl Flush {
         if self.acks.iter().any(is_split) {
             self.record_failure(&failure, |_| Duration::ZERO);
         }
+        let queue = self.queue.as_ref().filter(|_| !is_permanent);
+        let keeps_failing =
+            queue.is_some_and(|queue| queue.lock().limit.record_error()) && rows > 1;
         self.respond_with(|ack| {
             let is_split = is_split(ack);
             Response {
                 outcome: if is_split { &rerun } else { &outcome }.clone(),
-                max_flush_rows: is_split.then_some(rows.div_ceil(2)),
+                max_flush_rows: (is_split || keeps_failing).then_some(rows.div_ceil(2)),
             }
         });
     }

@@ -5,8 +5,9 @@
 //! | limit | halves when | so that |
 //! |---|---|---|
 //! | the stream's | flushes are rejected as overloaded, and their size may be the cause. Successes raise it again | flushes fit a quota |
-//! | a row's own | its flush fails, and would otherwise give it up | a bad row ends up alone |
+//! | a row's own | its flush fails, and would otherwise give it up, or flushes keep failing | a bad row ends up alone |
 
+use std::mem;
 use std::time::Duration;
 
 use crate::api::record::Record;
@@ -29,6 +30,9 @@ pub(super) struct FlushLimit {
     /// The largest flush that has succeeded, and the rejections since the last success.
     accepted_rows: u32,
     rejections: u32,
+    /// The plain errors since the last success. Flushes with no yield between them, as of several tables, count as one.
+    errors: u32,
+    has_yielded: bool,
     /// The counted rows that are with the application and in no flush, and the lowest of their own limits.
     gathered: u32,
     max_gathered: u32,
@@ -50,6 +54,8 @@ impl Default for FlushLimit {
             step: 0,
             accepted_rows: 0,
             rejections: 0,
+            errors: 0,
+            has_yielded: false,
             gathered: 0,
             max_gathered: u32::MAX,
             round: 0,
@@ -65,6 +71,7 @@ impl FlushLimit {
     }
 
     pub(super) fn count(&mut self, record: &Record) -> Option<Counted> {
+        self.has_yielded = true;
         let max_rows = self.is_active.then(|| record.message.max_flush_rows())?;
         self.gathered += 1;
         self.max_gathered = self.max_gathered.min(max_rows);
@@ -111,7 +118,22 @@ impl FlushLimit {
             .min(PAUSE.0.saturating_mul(2_u32.saturating_pow(earlier)))
     }
 
+    /// Records that a flush has failed with a plain error. Returns true if its rows should run again in smaller flushes.
+    ///
+    /// A bad row or a timeout can fail every flush for good. But so can an outage, after which tiny flushes would crawl. So only
+    /// the 2nd, 4th, 8th and so on error in a row splits its flush.
+    pub(super) fn record_error(&mut self) -> bool {
+        if !mem::take(&mut self.has_yielded) {
+            return false;
+        }
+        self.errors = self.errors.saturating_add(1);
+        let splits = self.errors > 1 && self.errors.is_power_of_two();
+        self.is_active |= splits;
+        splits
+    }
+
     pub(super) fn record_success(&mut self, rows: u32) {
+        self.errors = 0;
         self.max_rows = self.max_rows.saturating_add(self.step);
         self.step = self.step.saturating_mul(2);
         (self.accepted_rows, self.rejections) = (self.accepted_rows.max(rows), 0);

@@ -178,14 +178,49 @@ fn quota_on_requests_keeps_flushes_large() {
 
 #[test]
 fn failing_table_slows_no_other() {
-    let mut pipeline = Pipeline::start(base_builder(), "abcd");
+    let mut pipeline = Pipeline::start(base_builder(), "abcdef");
     for _ in 0..5 {
-        begin(pipeline.gather()).finish(failed());
+        pipeline.engine.feed("t", 1, "healthy", "").run();
+        let rows = pipeline.gather().into_iter();
+        let (healthy, mut first): (_, Vec<_>) = rows.partition(|(it, _)| it.partition() == 1);
+        assert_eq!(first.len(), 6);
+        let second = first.split_off(3);
+        begin(first).finish(failed());
+        begin(healthy).finish(());
+        begin(second).finish(failed());
         pipeline.engine.advance(20 * SECOND);
     }
-    begin(pipeline.gather()).finish(failed());
     pipeline.feed_unique(1_000, 0);
-    assert_eq!(pipeline.gather().len(), 1_000);
+    assert_eq!(pipeline.gather().len(), 1_006);
+}
+
+#[test]
+fn failing_flushes_shrink_with_unlimited_attempts() {
+    let has_bad_row = |rows: &[i64]| rows.len() > 1 && rows.contains(&77);
+    let times_out = |rows: &[i64]| rows.len() > 200;
+    for fails in [has_bad_row, times_out] {
+        let mut pipeline = Pipeline::start(base_builder().retry_delay(SECOND / 2), "");
+        pipeline.feed_unique(1_000, 0);
+        let write = |rows: &[i64], _| if fails(rows) { failed() } else { Outcome::Done };
+        flush_until(&mut pipeline, 1_000, write);
+        let took = pipeline.engine.now();
+        assert!(took <= 40 * SECOND, "{took:?}");
+    }
+}
+
+#[test]
+fn outage_with_plain_errors_leaves_flushes_large() {
+    let mut pipeline = Pipeline::start(base_builder().retry_delay(SECOND / 2), "");
+    pipeline.feed_unique(1_000, 0);
+    let mut accepted = 0;
+    flush_until(&mut pipeline, 1_000, |_, now| {
+        if now < 120 * SECOND {
+            return failed();
+        }
+        accepted += 1;
+        Outcome::Done
+    });
+    assert!(accepted <= 20, "{accepted} flushes");
 }
 
 #[test]
