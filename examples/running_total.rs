@@ -17,7 +17,7 @@
 use std::error::Error;
 use std::io;
 use std::process::{Child, Command, ExitCode, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use keyway::{
     Builder, ClientConfig, Failure, Keyway, OldState, Outcome, Record, Rider, RiderContext,
@@ -52,7 +52,7 @@ impl SerdeState for Tally {
     }
 
     fn on_commit(&mut self, commit: &RiderContext) {
-        self.watermark = self.watermark.max(commit.timestamp);
+        self.watermark = self.watermark.max(stream_time(commit));
     }
 
     fn upgrade(old: OldState<'_>) -> Option<Self> {
@@ -65,6 +65,12 @@ impl SerdeState for Tally {
             _ => None,
         }
     }
+}
+
+/// Ignores a time in the future: one record from a wrong clock would make all later ones late.
+fn stream_time(commit: &RiderContext) -> Option<i64> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+    commit.timestamp.filter(|time| *time <= now)
 }
 
 /// The state of version 1.
@@ -118,7 +124,7 @@ impl SerdeState for TallyV1 {
     }
 
     fn on_commit(&mut self, commit: &RiderContext) {
-        self.watermark = self.watermark.max(commit.timestamp);
+        self.watermark = self.watermark.max(stream_time(commit));
     }
 }
 

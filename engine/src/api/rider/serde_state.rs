@@ -26,6 +26,8 @@ const HAND_PACKED: u32 = 0;
 /// one with `flatten`, `untagged`, `tag`, `skip_serializing_if` or a `serde_json::Value`.
 ///
 /// ```
+/// use std::time::UNIX_EPOCH;
+///
 /// use keyway::{Builder, Failure, Outcome, Record, RiderContext, SerdeState};
 ///
 /// #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -43,7 +45,9 @@ const HAND_PACKED: u32 = 0;
 ///     }
 ///
 ///     fn on_commit(&mut self, commit: &RiderContext) {
-///         self.watermark = self.watermark.max(commit.timestamp);
+///         // One record from a wrong clock would make all later ones late.
+///         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+///         self.watermark = self.watermark.max(commit.timestamp.filter(|time| *time <= now));
 ///     }
 /// }
 ///

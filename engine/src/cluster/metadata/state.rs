@@ -42,7 +42,7 @@ pub(super) fn fit_state(
         return Err(NoState::MapTooLong);
     }
     let reason = format!(
-        "its commit needs a rider of {needed} bytes, and at most {} fit. Keep the state within `max_bytes`, or raise the \
+        "its commit needs a rider of {needed} bytes, and at most {} fit. Make the state smaller, or raise the \
          brokers' `offset.metadata.max.bytes` and then `metadata_limit`",
         if needed > max {
             max
