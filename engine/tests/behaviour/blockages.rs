@@ -44,8 +44,9 @@ fn feed(engine: &mut TestEngine, partition: i32, values: impl Iterator<Item = &'
 fn three_trials_are_the_limit_across_rebalances() {
     let mut engine = engine(service(retry(Exhausted::DeadLetter), error));
     feed(&mut engine, 0, ["bad"; 300].into_iter());
-    for _ in 0..4 {
-        assert_eq!(engine.advance(HOUR / 10).dead_letters().len(), 3);
+    // The fourth is the overdue probe, after ten minutes.
+    for expected in [3, 4, 4, 4] {
+        assert_eq!(engine.advance(HOUR / 10).dead_letters().len(), expected);
         engine.revoke("t", 0).assign("t", 0);
     }
 }
