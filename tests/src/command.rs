@@ -221,6 +221,11 @@ impl Running {
         Running { child }
     }
 
+    /// Returns the process id.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Sends a signal, as `kill -NAME` does.
     pub fn signal(&self, name: &str) {
         signal(&self.child, name);

@@ -38,6 +38,10 @@ pub(super) struct Traffic {
     damaged: Option<String>,
     /// The bytes of all Fetch responses.
     pub(super) fetched_bytes: u64,
+    /// The bytes of all requests and responses.
+    pub(super) forwarded_bytes: u64,
+    /// The clients' connections, including closed ones.
+    pub(super) connections: usize,
     /// The topic that is hidden during joins, true during one, and the number of joins left.
     hidden: Option<(String, bool, usize)>,
     /// The bodies of all Metadata responses.
@@ -110,6 +114,16 @@ impl Proxy {
     /// Returns the bytes of all Fetch responses.
     pub fn fetched_bytes(&self) -> u64 {
         self.0.traffic().fetched_bytes
+    }
+
+    /// Returns the bytes of all requests and responses.
+    pub fn forwarded_bytes(&self) -> u64 {
+        self.0.traffic().forwarded_bytes
+    }
+
+    /// Returns the number of connections that clients have opened, including closed ones.
+    pub fn connections(&self) -> usize {
+        self.0.traffic().connections
     }
 
     /// Returns true if a Metadata response has named this topic.

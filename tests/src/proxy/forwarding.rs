@@ -23,6 +23,7 @@ const MAX_SEARCHED_FETCH_BYTES: usize = 16 << 10;
 impl ProxyState {
     pub(super) fn connect(self: &Arc<Self>, node: usize, client: TcpStream) -> io::Result<()> {
         let broker = TcpStream::connect((HOST, self.ports[node].1))?;
+        self.traffic().connections += 1;
         // The API key, version and hidden topic of each request in flight, by its correlation id.
         let requests = Arc::new(Mutex::new(HashMap::new()));
         let (sent, link) = (Arc::clone(&requests), Arc::clone(self));
@@ -130,7 +131,9 @@ impl ProxyState {
                 thread::sleep(due.saturating_duration_since(Instant::now()));
                 let is_disconnected = |traffic: &mut Traffic| traffic.disconnected.contains(&node);
                 drop(link.unblocked.wait_while(link.traffic(), is_disconnected));
-                to.write_all(&(frame.len() as u32).to_be_bytes())?;
+                let length = (frame.len() as u32).to_be_bytes();
+                link.traffic().forwarded_bytes += (length.len() + frame.len()) as u64;
+                to.write_all(&length)?;
                 to.write_all(&frame)
             });
             let _ = to.shutdown(Shutdown::Both);
