@@ -1,6 +1,7 @@
 //! The benchmark cases: input records, handler workload and contenders.
 
 mod causal;
+mod deployments;
 mod outputs;
 
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::causal::{causal_case, coordinator_cases, stamping_case};
+use self::deployments::deployment_cases;
 use self::outputs::{
     backlog_case, distant, distant_transactions_case, exactly_once_case, filter_case, fold_case,
     output_cases, output_latency_case, produce_costs_cases, replicated, restore_case,
@@ -254,6 +256,7 @@ pub fn all(records: u64) -> Vec<Case> {
         quiet_partition_case(records / 10),
         slow_keys_case(records / 250),
     ]);
+    cases.extend(deployment_cases(records));
     cases.extend(library_cases(records));
     cases
 }

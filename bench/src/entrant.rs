@@ -248,8 +248,8 @@ impl Entrant {
         let changelog = || Some(topics::create_empty(cluster, "state", COMPACTED));
         match self.contender {
             Contender::Fold => (task.output, task.changelog) = (output(), changelog()),
-            Contender::StateOnly => task.changelog = changelog(),
-            Contender::Restore | Contender::Restart => {
+            Contender::StateOnly | Contender::StateOnDisk => task.changelog = changelog(),
+            Contender::Restore | Contender::RestoreOnDisk | Contender::Restart => {
                 task.changelog = Some(topic.to_owned());
                 task.topic =
                     topics::create_fully_consumed(cluster, &format!("{}.{STAGE}", task.group));

@@ -130,9 +130,11 @@ impl OtherBuild {
         }
     }
 
-    /// Returns false if that build lacks the case's workload.
+    /// Returns false if that build lacks the case's workload, or its contenders with a store on disk.
     fn can_run(&self, case: &Case) -> bool {
-        case.work != Work::Headers || self.usage.contains("headers")
+        let lacks = |it: &Contender| it.has_store_on_disk() && !self.usage.contains(&it.name());
+        (case.work != Work::Headers || self.usage.contains("headers"))
+            && !case.contenders.iter().any(lacks)
     }
 }
 

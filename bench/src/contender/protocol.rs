@@ -88,8 +88,12 @@ pub enum Contender {
     Fold,
     /// A stage that changes its key's state for each record.
     StateOnly,
+    /// The same with its state in fjall.
+    StateOnDisk,
     /// A stage that reads its changelog into memory.
     Restore,
+    /// A stage that reads its changelog into fjall.
+    RestoreOnDisk,
     /// A stage that starts with its state on disk.
     Restart,
     /// Keyway at a steady rate with only fast handlers, to measure the latency until a handler starts.
@@ -135,7 +139,9 @@ impl Contender {
             Contender::Transactional => "Keyway, transactions",
             Contender::Fold => "a fold with an output",
             Contender::StateOnly => "a fold without",
+            Contender::StateOnDisk => "a fold without, with fjall",
             Contender::Restore => "a restore into memory",
+            Contender::RestoreOnDisk => "a restore into fjall",
             Contender::Restart => "a restart with fjall",
             Contender::AllFast => "Keyway, all keys fast",
             Contender::SomeSlow => "Keyway, one key in ten takes 20 ms",
@@ -174,6 +180,11 @@ impl Contender {
                     | Self::GatherLoop
                     | Self::Command
             )
+    }
+
+    /// Returns true for the stages that are measured while they write to fjall.
+    pub fn has_store_on_disk(self) -> bool {
+        matches!(self, Self::StateOnDisk | Self::RestoreOnDisk)
     }
 
     /// Returns false for the contenders that run several records of a key at once.

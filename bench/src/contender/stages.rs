@@ -1,5 +1,6 @@
 //! Runs a fold that keeps the latest value of each key, or restores its state.
 
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -40,35 +41,54 @@ fn start(application: Application, task: &Task) -> Running {
     application.start(&client).expect("started")
 }
 
-/// Runs the fold until all records are committed.
-pub(super) fn fold(task: &Task) -> Measurement {
-    let running = start(application(task), task);
-    engine::wait_for_commit(running.engine(STAGE).expect("the stage runs"), task.records)
+fn start_on_disk(task: &Task, folder: &Path) -> Running {
+    let stores = Fjall::open(folder).expect("failed to open the store");
+    start(application(task).stores(stores), task)
 }
 
-/// Reads the changelog into memory, timed from the assignment.
+fn stop(running: Running) {
+    running.stop(Duration::from_secs(60));
+    running.wait().expect("the shutdown is graceful");
+}
+
+/// Starts the stage with the contender's store, and measures it.
+fn with_stage(task: &Task, measure: impl FnOnce(&Running) -> Measurement) -> Measurement {
+    if !task.contender.has_store_on_disk() {
+        return measure(&start(application(task), task));
+    }
+    let folder = tempfile::tempdir().expect("failed to create a temporary directory");
+    let running = start_on_disk(task, folder.path());
+    let measured = measure(&running);
+    // The store must be closed before its folder is removed.
+    stop(running);
+    measured
+}
+
+/// Runs the fold until all records are committed.
+pub(super) fn fold(task: &Task) -> Measurement {
+    with_stage(task, |running| {
+        engine::wait_for_commit(running.engine(STAGE).expect("the stage runs"), task.records)
+    })
+}
+
+/// Reads the changelog into the store, timed from the assignment.
 pub(super) fn restore(task: &Task) -> Measurement {
-    let running = start(application(task), task);
-    wait_until(&running, || !running.restores().is_empty());
-    meter::start_clocks();
-    assert_eq!(wait_until_restored(&running), task.records);
-    measure_all_entries(task)
+    with_stage(task, |running| {
+        wait_until(running, || !running.restores().is_empty());
+        meter::start_clocks();
+        assert_eq!(wait_until_restored(running), task.records);
+        measure_all_entries(task)
+    })
 }
 
 /// Builds the on-disk state store and stops the stage. Then times a restart, beginning when the store is opened.
 pub(super) fn restart(task: &Task) -> Measurement {
     let folder = tempfile::tempdir().expect("failed to create a temporary directory");
-    let with_store = || {
-        let stores = Fjall::open(folder.path()).expect("failed to open the store");
-        start(application(task).stores(stores), task)
-    };
-    let first = with_store();
+    let first = start_on_disk(task, folder.path());
     assert_eq!(wait_until_restored(&first), task.records);
-    first.stop(Duration::from_secs(60));
-    first.wait().expect("the shutdown is graceful");
-    drop(first);
+    stop(first);
     meter::start_clocks();
-    let second = with_store();
+    let second = start_on_disk(task, folder.path());
     assert_eq!(wait_until_restored(&second), 0);
     measure_all_entries(task)
 }
