@@ -9,6 +9,7 @@ use keyway_bench::cases::{self, Case, ClusterKind};
 use keyway_bench::contender::{Contender, Task, contend};
 use keyway_bench::crash::Crash;
 use keyway_bench::footprint::Footprint;
+use keyway_bench::operations::{self, ExecLoop, Operations};
 use keyway_bench::report::Report;
 use keyway_bench::rounds::{CaseResults, Plan};
 use keyway_bench::saga::Saga;
@@ -71,6 +72,12 @@ enum Command {
     /// Runs one contender of `scheduling`.
     #[command(hide = true)]
     Consume(Consumer),
+    /// Runs the plain contender of the `exec-` rows of `operations`.
+    #[command(hide = true)]
+    ExecLoop(ExecLoop),
+    /// Runs the child process of those rows.
+    #[command(hide = true)]
+    ExecChild,
     /// Measures the figures of the manual, and rewrites `bench/results.json` and the pages.
     Report(Report),
     /// Measures how backlogs and busy keys delay other records, beside plain per-key queues.
@@ -83,6 +90,8 @@ enum Command {
     Sweep(Sweep),
     /// Counts an idle member's connections, requests and bytes on simulated brokers, beside a plain consumer.
     Footprint(Footprint),
+    /// Measures a restore, a replay, listing groups, an `exec:` handler and an idle member, beside plain code.
+    Operations(Operations),
 }
 
 fn program(path: &str) -> Result<PathBuf, String> {
@@ -104,6 +113,9 @@ fn main() -> ExitCode {
     let measured = match &arguments.command {
         Some(Command::Consume(consumer)) => consumer.run(),
         Some(Command::Scheduling(scheduling)) => scheduling.run().map(drop),
+        Some(Command::ExecLoop(plain)) => plain.run().map_err(|error| error.to_string()),
+        Some(Command::ExecChild) => operations::respond().map_err(|error| error.to_string()),
+        Some(Command::Operations(operations)) => operations.run(),
         Some(Command::Report(report)) => report.run(),
         Some(Command::Saga(saga)) => saga.run(Cluster::start()).map(drop),
         Some(Command::Crash(crash)) => crash.run(Cluster::start()).map(drop),

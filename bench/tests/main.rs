@@ -1,6 +1,7 @@
 //! Tests the statistics, the report and the handling of failed runs.
 
 mod bound;
+mod operations;
 mod report;
 mod rules;
 mod runs;

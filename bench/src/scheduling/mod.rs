@@ -20,7 +20,7 @@ use serde_json::Value;
 
 pub use self::consumer::Consumer;
 use self::consumer::Kind;
-use self::rows::Row;
+use crate::selection::select;
 
 /// The rows and contenders to measure.
 #[derive(Debug, clap::Parser)]
@@ -43,7 +43,7 @@ impl Scheduling {
     /// If a name matches no row, or a contender fails. The other rows still run after a failure.
     pub fn run(&self) -> Result<Value, String> {
         let mut all = Value::Null;
-        let rows = self.selected_rows()?;
+        let rows = select(rows::all(), |row| row.name, &self.only)?;
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let (cluster, mut failures) = (Cluster::start(), Vec::new());
         println!("| row | contender | result |\n|---|---|---|");
@@ -72,24 +72,5 @@ impl Scheduling {
             return Err(failures.join("; "));
         }
         Ok(all)
-    }
-
-    fn selected_rows(&self) -> Result<Vec<Row>, String> {
-        let mut rows = rows::all();
-        let names = Vec::from_iter(rows.iter().map(|row| row.name));
-        let selects = |given: &str, name: &str| {
-            name == given || (!names.contains(&given) && name.starts_with(given))
-        };
-        let is_unknown = |given: &&String| !names.iter().any(|name| selects(given, name));
-        if let Some(given) = self.only.iter().find(is_unknown) {
-            return Err(format!(
-                "no row matches {given:?}: use {}",
-                names.join(", ")
-            ));
-        }
-        rows.retain(|row| {
-            self.only.is_empty() || self.only.iter().any(|given| selects(given, row.name))
-        });
-        Ok(rows)
     }
 }
