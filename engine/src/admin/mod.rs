@@ -217,6 +217,16 @@ impl Group {
         self
     }
 
+    /// Returns a handle to the same client, with another timeout.
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
+        Self {
+            admin: Arc::clone(&self.admin),
+            tokens: self.tokens.clone(),
+            timeout,
+            ..*self
+        }
+    }
+
     /// Returns the group's name.
     pub fn id(&self) -> &str {
         self.admin.group_id()

@@ -10,7 +10,7 @@ use super::request::CLUSTER;
 use super::{Group, GroupError, OpenTransactions};
 use crate::api::hooks::Visited;
 use crate::api::record::Record;
-use crate::kafka::{ClientError, LogRange, Polled, TopicId, TopicPartition};
+use crate::kafka::{ClientError, LogRange, Polled, Scan, TopicId, TopicPartition};
 
 const RECORDS_SUBJECT: &str = "the topic's records";
 
@@ -125,19 +125,6 @@ impl Group {
         ranges: &[(TopicPartition, Range<i64>)],
         mut visit: impl FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), GroupError> {
-        self.scan(ranges, |visited| match visited {
-            Visited::Record(record) => visit(record),
-            Visited::Position(_) => ControlFlow::Continue(()),
-        })
-    }
-
-    /// Visits the records in these ranges, and each offset that the consumer advances to without a record, such as past
-    /// transaction markers.
-    pub(crate) fn scan(
-        &self,
-        ranges: &[(TopicPartition, Range<i64>)],
-        mut visit: impl FnMut(Visited<'_>) -> ControlFlow<()>,
-    ) -> Result<(), GroupError> {
         let partitions: Vec<_> = ranges.iter().map(|(at, _)| at.clone()).collect();
         let mut wanted = Vec::with_capacity(ranges.len());
         for ((partition, log), (_, range)) in self.log_ranges(&partitions)?.into_iter().zip(ranges)
@@ -146,6 +133,29 @@ impl Group {
             let (start, end) = (log.start.max(range.start), log.end.min(range.end));
             wanted.push((partition, LogRange { start, end }));
         }
+        self.scan(&wanted, |visited| match visited {
+            Visited::Record(record) => visit(record),
+            Visited::Position(_) => ControlFlow::Continue(()),
+        })
+    }
+
+    /// Begins a scan of ranges within their logs, which ends where open transactions hide all that is left. The client must
+    /// wait for transactions, or it would read aborted records.
+    pub(crate) fn begin_scan(
+        &self,
+        ranges: &[(TopicPartition, LogRange)],
+    ) -> Result<Scan<'_>, ClientError> {
+        debug_assert_eq!(self.transactions, OpenTransactions::WaitFor);
+        self.admin.read(ranges, Duration::ZERO)
+    }
+
+    /// Visits the records in these ranges, which must lie within their logs, and each offset that the consumer advances to
+    /// without a record, such as past transaction markers.
+    pub(crate) fn scan(
+        &self,
+        ranges: &[(TopicPartition, LogRange)],
+        mut visit: impl FnMut(Visited<'_>) -> ControlFlow<()>,
+    ) -> Result<(), GroupError> {
         let failed = |error| self.error_for(RECORDS_SUBJECT, error);
         let other;
         let reader = match self.transactions {
@@ -156,7 +166,7 @@ impl Group {
             }
         };
         let within = self.transaction_wait;
-        let mut scan = reader.read(&wanted, within).map_err(failed)?;
+        let mut scan = reader.read(ranges, within).map_err(failed)?;
         loop {
             let flow = match scan.next(self.timeout).map_err(failed)? {
                 Polled::Records(records) => records.into_iter().try_for_each(|native| {

@@ -179,8 +179,8 @@ pub(crate) trait Cluster {
     /// Sends outputs that have no input record (`Engine::send`). The result goes to the caller's receipt.
     fn send_standalone(&mut self, job: SendJob);
 
-    /// Returns the threads and clients that run the application's partition preparation.
-    fn preparers(&self) -> Arc<dyn Preparers>;
+    /// Returns the threads and clients that prepare the partitions of one assignment, whose folds have these changelogs.
+    fn preparers(&self, changelogs: Vec<TopicPartition>) -> Arc<dyn Preparers>;
 
     /// Responds to [`SourceEvent::TokenRefresh`].
     fn renew_token(&mut self);

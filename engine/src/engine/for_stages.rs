@@ -1,5 +1,6 @@
 //! What `keyway-stages` needs of the engine beyond its public API. Not under semver.
 
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use crate::admin::Group;
@@ -47,6 +48,18 @@ pub fn check_changelog(
     end: i64,
 ) -> Result<Result<(), StopReason>, GroupError> {
     preparation.check_changelog(changelog, id, end)
+}
+
+/// Reads like [`Preparation::read`], within a range that [`Preparation::log_range`] has returned. The result starts later if
+/// records were deleted during the read.
+pub fn read_log(
+    preparation: &Preparation,
+    partition: &TopicPartition,
+    log: Range<i64>,
+    from: i64,
+    visit: impl FnMut(&Record) -> ControlFlow<()>,
+) -> Result<Range<i64>, GroupError> {
+    preparation.read_log(partition, log, from, visit)
 }
 
 /// Returns the current id of a topic that has had one. Waits out an outage, as [`Preparation::read`] does.

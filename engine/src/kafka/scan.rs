@@ -98,12 +98,6 @@ impl AdminClient {
         count.map_err(ClientError::of)
     }
 
-    /// Stops fetching after a scan.
-    pub(crate) fn unassign(&self) {
-        // A failure only leaves a fetch queue filled. The next scan replaces the assignment.
-        let _ = self.client().assign_all(None);
-    }
-
     /// Begins to read a range of each of these partitions. `transaction_wait` is how long to wait for an open transaction.
     ///
     /// # Errors
@@ -148,6 +142,14 @@ impl AdminClient {
             }
         }
         Ok(scan)
+    }
+}
+
+impl Drop for Scan<'_> {
+    /// Stops fetching, since a fetch at the end of a log would delay the client's later requests.
+    fn drop(&mut self) {
+        // A failure only leaves a fetch queue filled. The next scan replaces the assignment.
+        let _ = self.admin.client().assign_all(None);
     }
 }
 
@@ -232,6 +234,11 @@ impl Scan<'_> {
             }
         }
         advanced
+    }
+
+    /// Returns true if all records in this partition's range were returned.
+    pub(crate) fn is_finished(&self, partition: &TopicPartition) -> bool {
+        !self.unfinished.contains_key(partition)
     }
 
     /// Returns the first offset of each partition that an open transaction hides, once nothing else is left to read.

@@ -15,6 +15,8 @@
 //! Only `begin_assignment` and `end_assignments` create and remove this state. The exception is the partition's lease: a
 //! revoke ends it earlier, so that no more records start while the revoke waits for running handlers.
 
+use std::sync::Arc;
+
 use keyway_causal::sections_of;
 use keyway_core::{PartitionSlot, Timestamp};
 use keyway_rider::descriptor::StateDescriptor;
@@ -25,7 +27,7 @@ use super::partitions::{Continued, start_position};
 use super::slots::SlottedPartition;
 use super::stages::Fold;
 use crate::api::errors::stop::StopReason;
-use crate::api::hooks::Prepared;
+use crate::api::hooks::{Prepared, Preparers};
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::jobs::restore::ResolvedStart;
@@ -46,8 +48,11 @@ impl<C: Cluster> Member<C> {
             .map(|&(slot, _, found)| self.continue_state(slot, found));
         match checked.and_then(|()| states.collect::<Result<Vec<_>, _>>()) {
             Ok(states) => {
+                let sources = ready.iter().map(|(_, partition, _)| partition);
+                let changelogs = sources.filter_map(|it| self.stages.changelog_of(it));
+                let preparers = self.cluster.preparers(changelogs.collect());
                 for (&(slot, _, found), state) in ready.iter().zip(states) {
-                    let result = self.begin_assignment(slot, found, state, now);
+                    let result = self.begin_assignment(slot, found, state, &preparers, now);
                     self.stop_on_error(result, now);
                 }
                 if let Some(causal) = &mut self.causal {
@@ -93,6 +98,7 @@ impl<C: Cluster> Member<C> {
         slot: PartitionSlot,
         found: &ResolvedStart,
         (mut continued, stored, fold): (Continued, StateDescriptor, Fold),
+        preparers: &Arc<dyn Preparers>,
         now: Timestamp,
     ) -> Result<(), StopReason> {
         let (core, cluster, cx) = (&mut self.core, &self.cluster, &mut self.cx);
@@ -115,7 +121,8 @@ impl<C: Cluster> Member<C> {
         cx.notify(|observer| observer.assigned(partition));
         tracing::debug!(%partition, committed, from = %core.base(slot), "starting the partition");
         let (preparations, assigned) = (self.partitions.preparations(), &continued.assigned);
-        let failed = preparations.start(core, cluster, (slot, epoch), assigned, (found, fold), now);
+        let failed =
+            preparations.start(core, preparers, (slot, epoch), assigned, (found, fold), now);
         failed.map_or(Ok(()), |failed| self.end_preparation(failed, now))
     }
 

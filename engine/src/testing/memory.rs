@@ -515,7 +515,7 @@ impl Cluster for MemoryCluster {
         self.write_standalone(job);
     }
 
-    fn preparers(&self) -> Arc<dyn Preparers> {
+    fn preparers(&self, _: Vec<TopicPartition>) -> Arc<dyn Preparers> {
         Arc::new(self.log.records.clone())
     }
 

@@ -6,6 +6,7 @@
 
 use std::ops::ControlFlow;
 
+use keyway::__private::read_log;
 use keyway::hooks::Preparation;
 use keyway::{Record, TopicPartition};
 
@@ -57,7 +58,8 @@ impl Fold {
                 continue;
             }
             let mut result = None;
-            preparation.read(&changelog, log.end - TAIL_OFFSETS, |record| {
+            let tail = log.end - TAIL_OFFSETS;
+            read_log(preparation, &changelog, log, tail, |record| {
                 result = Some(self.check_partition_count(record));
                 ControlFlow::Break(())
             })?;

@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Instant;
 
-use keyway::__private::{check_changelog, current_topic_id};
+use keyway::__private::{check_changelog, current_topic_id, read_log};
 use keyway::hooks::Preparation;
 use keyway::{Record, TopicPartition};
 
@@ -88,7 +88,7 @@ impl Fold {
         };
         // Fetch the id first, so that an old topic's entries are never stored under a new topic's id.
         let metadata = restoring.current_metadata()?;
-        let log = restoring.log_range()?;
+        let log = restoring.untruncated(preparation.log_range(&changelog)?)?;
         // Before the store is cleared: it may have the last copy of a deleted changelog.
         restoring.check_commit(&metadata, &log)?;
         let mut store = self.stores.open(&changelog)?;
@@ -98,9 +98,7 @@ impl Fold {
             (restore.from, restore.position, restore.end) = (from, from, log.end);
         });
         let committed = CommittedState::new(changelog.clone(), store, checkpoint)?;
-        let end = restoring.read(&committed, &checkpoint, now)?;
-        // Check the log start offset again: a retried read silently skips records that were deleted meanwhile.
-        restoring.log_range()?;
+        let end = restoring.read(&committed, &checkpoint, log, now)?;
 
         // Check for cancellation under the lock. An assignment is cancelled before it is closed, so a revoked
         // partition's state is never leaked.
@@ -149,8 +147,7 @@ impl Restorer<'_> {
 
     /// Returns the changelog's offset range, or an error if it was truncated. Compaction leaves the log start offset at
     /// 0.
-    fn log_range(&self) -> Result<Range<i64>, Fault> {
-        let log = self.preparation.log_range(self.changelog)?;
+    fn untruncated(&self, log: Range<i64>) -> Result<Range<i64>, Fault> {
         let accepted = self.fold.accepted_starts.get(self.changelog);
         if log.start > accepted.copied().unwrap_or(0) {
             return Err(Fault::ChangelogTruncated {
@@ -223,6 +220,7 @@ impl Restorer<'_> {
         &self,
         committed: &CommittedState,
         checkpoint: &Checkpoint,
+        log: Range<i64>,
         began: i64,
     ) -> Result<i64, Fault> {
         let write = |entries: Vec<_>, position, tombstones_intact_at| -> Result<(), Fault> {
@@ -237,8 +235,10 @@ impl Restorer<'_> {
         };
         let (mut batch, mut bytes, mut outcome) = (Vec::new(), 0, Ok(()));
         let mut is_partition_count_checked = false;
-        let log = self.preparation.read(
+        let log = read_log(
+            self.preparation,
             self.changelog,
+            log,
             checkpoint.next_offset - TAIL_OFFSETS,
             |record| {
                 is_partition_count_checked = true;
@@ -269,7 +269,8 @@ impl Restorer<'_> {
             },
         );
         outcome?;
-        let end = log?.end;
+        // A retried read skips the records that were deleted meanwhile.
+        let end = self.untruncated(log?)?.end;
         if !is_partition_count_checked {
             self.fold
                 .check_partition_count_elsewhere(self.preparation)?;

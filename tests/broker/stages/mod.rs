@@ -5,6 +5,7 @@ mod deploys;
 mod generated;
 mod joins;
 mod lost_state;
+mod many_partitions;
 mod old_timestamps;
 mod restores;
 mod running;

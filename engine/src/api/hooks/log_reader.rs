@@ -34,7 +34,7 @@ pub(crate) trait LogReader: Send {
         Ok(None)
     }
 
-    /// Visits the committed records within these offsets.
+    /// Visits the committed records within these offsets, which lie within the log's [range](Self::range).
     fn visit(
         &self,
         partition: &TopicPartition,
@@ -71,15 +71,31 @@ impl Preparation {
         &self,
         partition: &TopicPartition,
         from: i64,
+        visit: impl FnMut(&Record) -> ControlFlow<()>,
+    ) -> Result<Range<i64>, GroupError> {
+        self.read_log(partition, self.log_range(partition)?, from, visit)
+    }
+
+    /// Like [`read`](Self::read), with the log's range already known. The returned range starts later if a retry has found
+    /// records deleted.
+    pub(crate) fn read_log(
+        &self,
+        partition: &TopicPartition,
+        mut log: Range<i64>,
+        from: i64,
         mut visit: impl FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<Range<i64>, GroupError> {
-        let log = self.log_range(partition)?;
         let first = from.max(log.start).min(log.end);
         let total = log.end.abs_diff(first);
         self.progress(0, total);
-        let mut next = first;
+        let (mut next, mut is_retry) = (first, false);
         self.with_retries(|logs| {
-            logs.visit(partition, next..log.end, &mut |visited| {
+            let mut end = log.end;
+            if std::mem::replace(&mut is_retry, true) {
+                let now = logs.range(partition)?;
+                (log.start, end) = (now.start.max(log.start), now.end.min(end));
+            }
+            logs.visit(partition, next.max(log.start)..end, &mut |visited| {
                 if self.is_cancelled() {
                     return ControlFlow::Break(());
                 }
@@ -140,13 +156,15 @@ mod tests {
     use super::*;
     use crate::api::hooks::{Preparers, Work};
 
-    /// A log of transaction markers whose first read times out halfway. Records the range of each read.
-    #[derive(Clone, Default)]
-    struct MarkerOnlyLog(Arc<Mutex<Vec<Range<i64>>>>);
+    /// A log of transaction markers whose first read times out halfway. Records the range of each read, and has the given
+    /// range after the first.
+    #[derive(Clone)]
+    struct MarkerOnlyLog(Arc<Mutex<Vec<Range<i64>>>>, Range<i64>);
 
     impl LogReader for MarkerOnlyLog {
         fn range(&self, _: &TopicPartition) -> Result<Range<i64>, GroupError> {
-            Ok(0..1_000)
+            let is_unread = self.0.lock().expect("no panic").is_empty();
+            Ok(if is_unread { 0..1_000 } else { self.1.clone() })
         }
 
         fn visit(
@@ -179,9 +197,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn retry_resumes_after_the_markers_read() {
-        let (markers, partition) = (MarkerOnlyLog::default(), TopicPartition::new("t", 0));
+    /// Returns the result of a read whose retry finds this range, and the offsets that the retry requests.
+    fn read_with_retry(found: Range<i64>) -> (Range<i64>, Range<i64>) {
+        let markers = MarkerOnlyLog(Arc::default(), found);
+        let partition = TopicPartition::new("t", 0);
         let preparation = Preparation {
             fold: None,
             checked_fold: Default::default(),
@@ -197,7 +216,18 @@ mod tests {
             replies: None,
         };
         let log = preparation.read(&partition, 0, |_| panic!("the log has no record"));
-        assert_eq!(log.expect("a read"), 0..1_000);
-        assert_eq!(*markers.0.lock().expect("no panic"), [0..1_000, 500..1_000]);
+        let reads = markers.0.lock().expect("no panic");
+        assert_eq!((reads.len(), &reads[0]), (2, &(0..1_000)));
+        (log.expect("a read"), reads[1].clone())
+    }
+
+    #[test]
+    fn retry_resumes_after_the_markers_read() {
+        assert_eq!(read_with_retry(0..1_200), (0..1_000, 500..1_000));
+    }
+
+    #[test]
+    fn retry_reports_deleted_records() {
+        assert_eq!(read_with_retry(700..900), (700..1_000, 700..900));
     }
 }

@@ -73,7 +73,7 @@ pub(crate) trait Preparers: Send + Sync {
     /// Calls [`Preparation::run`] on a thread that may block, after earlier work for the same partition.
     fn spawn(&self, preparation: Preparation, work: Work);
 
-    /// Opens a client for reading.
+    /// Returns a reader, whose client an earlier preparation may have used.
     fn open(&self) -> Result<Box<dyn LogReader>, GroupError>;
 }
 

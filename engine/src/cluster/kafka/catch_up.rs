@@ -121,7 +121,6 @@ impl CatchUpConsumer {
             }
             next = jobs.recv_timeout(UNASSIGN_AFTER).ok().or_else(|| {
                 cursor = None;
-                client.unassign();
                 next_job(client, jobs, CLOSE_AFTER)
             });
         }
@@ -144,7 +143,6 @@ fn execute<'c>(client: &'c AdminClient, cursor: &mut Option<Cursor<'c>>, read: &
     match opened.and_then(|opened| opened.read(read, timeout)) {
         Ok(advanced) => *cursor = advanced,
         Err(error) => {
-            client.unassign();
             read.error = Some(error);
             // Retention may have deleted the offset.
             let ranges = client.log_ranges(std::slice::from_ref(&read.partition), timeout);

@@ -42,7 +42,7 @@ use self::barriers::BarrierPoller;
 use self::catch_up::CatchUpConsumer;
 use self::causal::reader::CausalReader;
 use self::commits::{CommitWork, Committer, ReadBack, Transactor, TransactorState};
-use self::prepare::PreparingThreads;
+use self::prepare::{LogClients, PreparingThreads};
 use self::required_topics::TopicChecker;
 use self::restore::{EpochCheck, RestorePolicy, Restorer};
 use self::sends::Sends;
@@ -89,7 +89,7 @@ pub(crate) struct KafkaCluster {
     sends: LazyThread<SendJob>,
     catch_up: LazyThread<Box<Read>>,
     barriers: LazyThread<Box<Barrier>>,
-    preparers: Arc<dyn Preparers>,
+    preparers: Arc<PreparingThreads>,
     /// The application's OAUTHBEARER token provider, if any.
     tokens: Option<TokenRefresher<GroupClient>>,
 }
@@ -137,20 +137,13 @@ impl KafkaThreads<'_> {
         };
         let topic_queries =
             self.start_thread("keyway-look", move |queries| fetcher.run(queries))?;
-        let log_readers = |client| {
-            Arc::new(PreparingThreads {
-                client,
-                tokens: token_source.clone(),
-                responses: self.responses.clone(),
-                threads: Default::default(),
-            })
-        };
-        let mut client = self.settings.user_client.clone();
-        let preparers = log_readers(client.clone());
-        // The scan for a joining topic reads a little of each partition, one after the other.
-        crate::kafka::shorten_fetch_wait(&mut client);
-        let scans = log_readers(client);
-        let causal_queries = self.start_causal(token_source.clone(), scans)?;
+        let clients = LogClients::new(self.settings.user_client.clone(), token_source.clone());
+        let causal_queries = self.start_causal(token_source.clone(), clients.clone())?;
+        let preparers = Arc::new(PreparingThreads {
+            clients,
+            responses: self.responses.clone(),
+            threads: Default::default(),
+        });
         let (writes, writer_waker) = self.start_writer()?;
         let (producer_config, producer_tokens) = self.settings.producer_login();
         let sends = Sends::new(
@@ -281,7 +274,7 @@ impl KafkaThreads<'_> {
     fn start_causal(
         &self,
         tokens: Option<TokenSource>,
-        logs: Arc<dyn Preparers>,
+        logs: LogClients,
     ) -> Result<Option<Sender<CausalQuery>>, StartError> {
         let Some(causal) = &self.settings.causal else {
             return Ok(None);
@@ -483,8 +476,8 @@ impl Cluster for KafkaCluster {
         self.sends.send(job);
     }
 
-    fn preparers(&self) -> Arc<dyn Preparers> {
-        Arc::clone(&self.preparers)
+    fn preparers(&self, changelogs: Vec<TopicPartition>) -> Arc<dyn Preparers> {
+        self.preparers.for_assignment(changelogs)
     }
 
     fn renew_token(&mut self) {

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use keyway_core::{Epoch, PartitionSlot, Timestamp};
 
 use crate::api::hooks::{
-    Completeness, FoldCheck, Hooks, Preparation, Prepared, Preparing, Progress, Seek, not_prepared,
+    Completeness, FoldCheck, Hooks, Preparation, Prepared, Preparers, Preparing, Progress, Seek,
+    not_prepared,
 };
 use crate::api::rider::Assigned;
 use crate::base::panics::{PANICKED, caught};
 use crate::base::replies::Replies;
-use crate::cluster::Cluster;
 use crate::cluster::jobs::restore::ResolvedStart;
 use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
@@ -52,7 +52,7 @@ impl Preparations {
     pub(crate) fn start(
         &mut self,
         core: &mut EngineCore,
-        cluster: &impl Cluster,
+        preparers: &Arc<dyn Preparers>,
         assignment @ (slot, _): (PartitionSlot, Epoch),
         assigned: &Assigned,
         (found, fold): (&ResolvedStart, Option<FoldCheck>),
@@ -78,7 +78,7 @@ impl Preparations {
             checked_fold: OnceLock::new(),
             records: Completeness(core.progress(slot)),
             progress: Arc::clone(&progress),
-            preparers: cluster.preparers(),
+            preparers: Arc::clone(preparers),
             logs: Mutex::default(),
             replies: Some(self.replies.clone()),
         };

@@ -43,6 +43,12 @@ impl Stages {
         Ok(Fold::Absent(check.decide(None)?))
     }
 
+    /// Returns the changelog partition of a source with a fold.
+    pub(crate) fn changelog_of(&self, source: &TopicPartition) -> Option<TopicPartition> {
+        let topic = self.fold_settings.changelogs.get(&source.topic)?;
+        Some(TopicPartition::new(topic.clone(), source.partition))
+    }
+
     /// Returns what the partition's commits say of its fold.
     pub(crate) fn fold(&self, slot: PartitionSlot) -> Option<FoldState> {
         self.folds.get(&slot).copied()

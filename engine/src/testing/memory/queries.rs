@@ -182,7 +182,7 @@ impl GroupQueries for MemoryCluster {
     }
 
     fn open_logs(&self) -> Result<Box<dyn LogReader>, GroupError> {
-        self.preparers().open()
+        self.preparers(Vec::new()).open()
     }
 
     fn scan_window(&self) -> i64 {

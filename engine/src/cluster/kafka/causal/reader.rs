@@ -11,12 +11,13 @@ use keyway_offsets::Offset;
 
 use super::rebuild::{completed_end, rebuild};
 use crate::api::errors::group::GroupError;
-use crate::api::hooks::{LogReader, Preparers};
+use crate::api::hooks::LogReader;
 use crate::base::replies::Replies;
 use crate::cluster::causal::changes::{GroupQueries, topic_changes};
 use crate::cluster::jobs::causal::{
     CausalQuery, CausalResponse, CommitOrder, GroupQuery, GroupSnapshot, foreign_map, name_of,
 };
+use crate::cluster::kafka::prepare::LogClients;
 use crate::config::causal::CausalSettings;
 use crate::kafka::{
     AdminClient, ClientError, DeniedWhat, GroupClient, TokenRequester, TopicPartition,
@@ -36,7 +37,7 @@ pub(crate) struct CausalReader {
     pub(crate) request_token: Option<TokenRequester>,
     pub(crate) max_window: u64,
     /// Opens the client that reads stamps for a joining topic.
-    pub(crate) logs: Arc<dyn Preparers>,
+    pub(in crate::cluster::kafka) logs: LogClients,
     pub(crate) replies: Replies<CausalResponse>,
 }
 
@@ -245,7 +246,7 @@ impl GroupQueries for CausalReader {
     }
 
     fn open_logs(&self) -> Result<Box<dyn LogReader>, GroupError> {
-        self.logs.open()
+        Ok(Box::new(self.logs.open()?))
     }
 
     fn report_progress(&self, records: u64) -> bool {
