@@ -83,7 +83,7 @@ pub use base::metrics;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::admin::{
-        all_groups, auto_create_topic, group_rights, topic_rights, topics_matching, topics_read_by,
+        all_groups, auto_create_topic, describe_group, group_rights, topic_rights, topics_matching,
         transaction_log_error,
     };
     pub use crate::engine::admin_api::{

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::command::run_json;
 use keyway_tests::http_process::HttpProcess;
+use keyway_tests::proxy::simulated::SimulatedCluster;
 use keyway_tests::wait;
 use keyway_tests::world::World;
 use serde_json::json;
@@ -142,6 +143,39 @@ fn serve_finds_groups_and_survives_outage() {
     until(0, None);
     cluster.resume_node(1);
     until(1, Some(13));
+}
+
+#[test]
+fn list_reads_all_groups_with_one_client() {
+    let world = stopped_with_holes_and_riders();
+    let others = Vec::from_iter((0..20).map(|number| format!("{}-{number}", world.group)));
+    for name in &others {
+        let done = world
+            .cluster
+            .commit_as_other_program(name, &world.topic, 0, 1, b"\0\xff");
+        done.expect("the group has no members");
+    }
+    let network = SimulatedCluster::start(world.cluster, 1);
+    let listed = run_json(&["group", "list", "--brokers", &network.address()]);
+    let rows = listed.json["groups"].as_array().expect("a list");
+    for name in [&world.group, &others[0], &others[19]] {
+        let row = rows
+            .iter()
+            .find(|row| row["group"] == **name)
+            .expect("listed");
+        let inspected = run_json(&[
+            "group",
+            "inspect",
+            "-b",
+            world.cluster.bootstrap(),
+            "-G",
+            name,
+        ]);
+        for field in ["remaining", "lag"] {
+            assert_eq!(row[field], inspected.json[field], "{row}");
+        }
+    }
+    assert!(network.usage().opened <= 4, "{:?}", network.usage());
 }
 
 #[test]

@@ -1,11 +1,12 @@
-//! Queries many groups concurrently.
+//! Queries many groups or topics concurrently.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
 
-/// Max number of groups queried concurrently. Each needs a client with one thread per broker, and mostly waits.
-const MAX_CONCURRENT_GROUPS: usize = 16;
+/// Max number of concurrent queries. A broker serves a connection's requests in order, so many more would use up each other's
+/// timeout.
+const MAX_IN_FLIGHT: usize = 16;
 
 /// Returns the result for each name, in any order.
 pub(crate) fn query_each<T: Send>(names: &[String], query: impl Fn(&str) -> T + Sync) -> Vec<T> {
@@ -17,7 +18,7 @@ pub(crate) fn query_each<T: Send>(names: &[String], query: impl Fn(&str) -> T + 
         }
     };
     thread::scope(|scope| {
-        for _ in 1..MAX_CONCURRENT_GROUPS.min(names.len()) {
+        for _ in 1..MAX_IN_FLIGHT.min(names.len()) {
             // If spawning fails, the other threads do the work.
             let _ = thread::Builder::new().spawn_scoped(scope, work);
         }

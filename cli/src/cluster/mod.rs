@@ -168,8 +168,7 @@ impl ClusterArgs {
     }
 }
 
-/// Opens read-only admin clients. librdkafka fetches only the commits of a client's own group, so each group needs its
-/// own client.
+/// Opens read-only admin clients with the same properties.
 pub(crate) struct AdminClients {
     connection: Connection,
     timeout: Duration,

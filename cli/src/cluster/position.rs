@@ -57,21 +57,26 @@ pub(crate) fn fetch_positions(
     let logs = group
         .log_ranges(&partitions)
         .map(HashMap::<_, _>::from_iter);
-    let log_of = |tp: &TopicPartition| {
-        let log = logs.as_ref().map_err(GroupError::clone)?[tp].clone();
-        log.map_err(|error| GroupError::Refused {
-            about: "the log end offset",
-            error,
-        })
-    };
     let mut ids = TopicIds::new(group);
     let to_position = |(tp, commit): (_, Result<Option<Commit>, _>)| {
         let found = commit.as_ref().ok().and_then(Option::as_ref);
         let id = found.and_then(|commit| ids.for_map(&tp, &commit.metadata));
-        let log = log_of(&tp);
+        let log = log_of(&logs, &tp);
         PartitionPosition::new(tp, id, commit, log)
     };
     Ok(commits.into_iter().map(to_position).collect())
+}
+
+/// The offset ranges of some partitions, or why none is known.
+pub(crate) type Logs = Result<HashMap<TopicPartition, Result<Range<i64>, ClientError>>, GroupError>;
+
+/// Returns the range of one of the partitions that were queried.
+pub(crate) fn log_of(logs: &Logs, partition: &TopicPartition) -> Result<Range<i64>, GroupError> {
+    let log = logs.as_ref().map_err(GroupError::clone)?[partition].clone();
+    log.map_err(|error| GroupError::Refused {
+        about: "the log end offset",
+        error,
+    })
 }
 
 /// Like [`fetch_positions`], but fails if one of the topics does not exist.

@@ -29,21 +29,27 @@ impl<'a> TopicIds<'a> {
     /// Returns the topic's id if the map in `text` is bound to one. If the brokers don't respond, returns `None`, and
     /// the map is then rejected as the engine would reject it.
     pub(crate) fn for_map(&mut self, tp: &TopicPartition, text: &[u8]) -> Option<Id> {
-        if bound_of(text) != Some(Bound::TopicId) {
+        if !is_needed(text) {
             return None;
         }
-        let fetch = || match self.group.topic_id(&tp.topic) {
-            Ok(id) => id.map(TopicId::bytes),
-            Err(error) => {
-                tracing::warn!("{error}");
-                None
-            }
-        };
         *self
             .known
             .entry(Arc::clone(&tp.topic))
-            .or_insert_with(fetch)
+            .or_insert_with(|| fetch(self.group, &tp.topic))
     }
+}
+
+/// Returns true if this offset metadata can be verified only with its topic's id.
+pub(crate) fn is_needed(text: &[u8]) -> bool {
+    bound_of(text) == Some(Bound::TopicId)
+}
+
+/// Returns a topic's id; `None` also after a failure, which is logged.
+pub(crate) fn fetch(group: &Group, topic: &str) -> Option<Id> {
+    let id = group
+        .topic_id(topic)
+        .inspect_err(|error| tracing::warn!("{error}"));
+    id.ok()?.map(TopicId::bytes)
 }
 
 /// Returns the topic name, topic id and partition number that a compact hole map's checksum covers.

@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::request::CLUSTER;
-use super::{Group, GroupError, LogEnd, MAX_PARTITIONS_PER_REQUEST, PerPartition};
+use super::{
+    Commit, Group, GroupError, GroupState, LogEnd, MAX_PARTITIONS_PER_REQUEST, PerPartition,
+};
 use crate::kafka::{AdminClient, ClientError, TopicPartition};
 
 impl Group {
@@ -132,15 +134,20 @@ pub fn all_groups(cluster: &Group) -> Result<Vec<String>, GroupError> {
     Ok(names)
 }
 
-/// Returns the topics in which another group has committed offsets or assigned partitions, sorted. Unlike
-/// [`Group::topics`], this needs no client for each group.
+/// Returns the state of any group, and its commits without those of open transactions. Unlike [`Group::state`] and
+/// [`Group::commits`], this needs no client for each group.
 ///
 /// # Errors
 /// When the request times out, or the client is not authorized to describe that group.
-pub fn topics_read_by(cluster: &Group, name: &str) -> Result<Vec<String>, GroupError> {
+pub fn describe_group(
+    cluster: &Group,
+    name: &str,
+) -> Result<(GroupState, PerPartition<Option<Commit>>), GroupError> {
     let name = name.to_owned();
-    let request = move |admin: &AdminClient, remaining| admin.topics_read_by(&name, remaining);
-    cluster
-        .query(CLUSTER, "the group's topics", request)
-        .map(Vec::from_iter)
+    let request = move |admin: &AdminClient, remaining| admin.other_group(&name, remaining);
+    let (described, commits) = cluster.query(CLUSTER, "the group's state and commits", request)?;
+    let commits = commits
+        .into_iter()
+        .map(|(partition, commit)| (partition, commit.map(Commit::of)));
+    Ok((GroupState::of(&described), commits.collect()))
 }

@@ -25,7 +25,7 @@ use crate::kafka::{
 };
 use rdkafka::ClientConfig;
 
-pub use cluster::{all_groups, topics_read_by};
+pub use cluster::{all_groups, describe_group};
 pub use preflight::{
     auto_create_topic, group_rights, topic_rights, topics_matching, transaction_log_error,
 };
@@ -84,6 +84,14 @@ impl Commit {
         leader_epoch: None,
         metadata: Vec::new(),
     };
+
+    fn of(committed: kafka::Committed) -> Option<Self> {
+        committed.offset.map(|offset| Self {
+            offset,
+            leader_epoch: committed.leader_epoch,
+            metadata: committed.metadata,
+        })
+    }
 }
 
 /// A partition's log end offset (high watermark).
@@ -304,16 +312,8 @@ impl Group {
             let results = self.query(GROUP, about, move |admin, remaining| {
                 admin.committed(&chunk, remaining)
             })?;
-            all.extend(results.into_iter().map(|(partition, response)| {
-                let commit = response.map(|committed| {
-                    committed.offset.map(|offset| Commit {
-                        offset,
-                        leader_epoch: committed.leader_epoch,
-                        metadata: committed.metadata,
-                    })
-                });
-                (partition, commit)
-            }));
+            let commits = results.into_iter();
+            all.extend(commits.map(|(partition, commit)| (partition, commit.map(Commit::of))));
         }
         Ok(all)
     }

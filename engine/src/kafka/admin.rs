@@ -205,16 +205,18 @@ impl AdminClient {
         &self,
         timeout: Duration,
     ) -> Result<Option<BTreeSet<String>>, ClientError> {
-        self.coordinator
-            .committed_topics(self.client(), self.group_id(), timeout)
+        let commits = self
+            .coordinator
+            .all_committed(self.client(), self.group_id(), timeout)?;
+        Ok(commits.map(|commits| commits.iter().map(|(it, _)| it.topic.to_string()).collect()))
     }
 
-    /// Returns the topics in which any group has committed offsets or assigned partitions.
-    pub(crate) fn topics_read_by(
+    /// Fetches the state and the committed offsets of any group, without waiting for open transactions.
+    pub(crate) fn other_group(
         &self,
         group: &str,
         timeout: Duration,
-    ) -> Result<BTreeSet<String>, ClientError> {
+    ) -> Result<(Description, PerPartition<Committed>), ClientError> {
         let start = Instant::now();
         let remaining = || timeout.saturating_sub(start.elapsed());
         let known = || {
@@ -228,13 +230,9 @@ impl AdminClient {
         let coordinator = Coordinator::among(brokers);
         let described = coordinator.describe(self.client(), group, false, remaining());
         // The coordinator may be a new broker.
-        let members = described.inspect_err(|_| *known() = None)?.assignments;
-        let mut topics = coordinator
-            .committed_topics(self.client(), group, remaining())?
-            .unwrap_or_default();
-        let assigned = members.iter().flat_map(|member| &member.partitions);
-        topics.extend(assigned.map(|partition| partition.topic.to_string()));
-        Ok(topics)
+        let described = described.inspect_err(|_| *known() = None)?;
+        let commits = coordinator.all_committed(self.client(), group, remaining())?;
+        Ok((described, commits.unwrap_or_default()))
     }
 
     /// Fetches this client's authorized operations on the group from the coordinator.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use keyway::__private::{all_groups, topics_read_by};
+use keyway::__private::{all_groups, describe_group};
 use keyway::group::{Group, GroupError};
 
 use crate::cluster::groups::query_each;
@@ -15,10 +15,6 @@ pub(super) type FailedGroups = BTreeMap<String, BTreeSet<Option<String>>>;
 /// A name that only an ACL for all groups covers. Brokers silently omit the groups that a client may not describe, so
 /// their list counts as complete only if this one can be described.
 const ANY_GROUP: &str = "~any-group";
-
-/// How many groups are queried at once. A broker serves a connection's requests in order, so more would use up each
-/// other's timeout.
-const MAX_IN_FLIGHT: usize = 4;
 
 /// The groups that will read records which they have not given up.
 #[derive(Debug, Default)]
@@ -50,21 +46,19 @@ pub(super) fn find_others(
         if incomplete.get().is_some() {
             return None;
         }
-        let topics = topics_read_by(cluster, name)
+        let (state, commits) = describe_group(cluster, name)
             .inspect_err(|error| _ = incomplete.set(format!("group {name}: {error}")))
             .ok()?;
-        let mut senders = topics
-            .iter()
-            .filter_map(|topic| failed.get(topic))
+        let assigned = state.assignments.iter().flat_map(|it| &it.partitions);
+        let mut senders = assigned
+            .chain(commits.iter().map(|(partition, _)| partition))
+            .filter_map(|partition| failed.get(&*partition.topic))
             .flatten();
         senders
             .any(|sender| sender.as_deref() != Some(name))
             .then(|| name.to_owned())
     };
-    let others = groups
-        .chunks(MAX_IN_FLIGHT)
-        .flat_map(|names| query_each(names, query));
-    let mut names = Vec::from_iter(others.flatten());
+    let mut names = Vec::from_iter(query_each(&groups, query).into_iter().flatten());
     names.sort();
     Readers {
         names,
@@ -75,7 +69,7 @@ pub(super) fn find_others(
 }
 
 fn check_all_visible(cluster: &Group) -> Result<(), String> {
-    match topics_read_by(cluster, ANY_GROUP) {
+    match describe_group(cluster, ANY_GROUP) {
         Ok(_) => Ok(()),
         Err(GroupError::Refused { .. }) => {
             Err("this client lacks the Describe ACL for all groups".to_owned())

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
+use crate::kafka::TopicPartition;
 use crate::kafka::errors::ClientError;
+use crate::kafka::group::{Committed, PerPartition};
 use crate::kafka::native::{Client, Description, Failure, Rights};
 
 /// How long to wait for an unresponsive broker before trying or retrying the others: the coordinator may have moved.
@@ -101,14 +103,14 @@ impl Coordinator {
         }
     }
 
-    /// Returns the topics in which the group has committed offsets; `None` if the brokers can't describe groups, like
+    /// Returns all of the group's committed offsets; `None` if the brokers can't describe groups, like
     /// librdkafka's mock broker.
-    pub(super) fn committed_topics(
+    pub(super) fn all_committed(
         &self,
         client: &Client,
         group: &str,
         timeout: Duration,
-    ) -> Result<Option<BTreeSet<String>>, ClientError> {
+    ) -> Result<Option<PerPartition<Committed>>, ClientError> {
         let start = Instant::now();
         let mut cached = self.replace(None);
         if cached.is_none() {
@@ -122,11 +124,23 @@ impl Coordinator {
         }
         // Another thread may have taken the id meanwhile. The caller retries after a timeout.
         let broker = cached.ok_or_else(ClientError::timed_out)?;
-        let topics =
-            client.committed_topics(group, broker, timeout.saturating_sub(start.elapsed()));
-        let topics = topics.map_err(ClientError::of)?;
+        let remaining = timeout.saturating_sub(start.elapsed());
+        let commits = client.group_offsets(group, broker, remaining, |element| {
+            let commit = match element.code {
+                0 => Ok(Committed::of(&element)),
+                code => Err(ClientError::about(
+                    Failure::of_code(code),
+                    Some(&element.topic),
+                )),
+            };
+            (
+                TopicPartition::new(&*element.topic, element.partition),
+                commit,
+            )
+        });
+        let commits = commits.map_err(ClientError::of)?;
         self.replace(Some(broker));
-        Ok(Some(topics))
+        Ok(Some(commits))
     }
 
     fn replace(&self, broker: Option<i32>) -> Option<i32> {

@@ -22,6 +22,16 @@ pub(crate) struct Committed {
     pub(crate) metadata: Vec<u8>,
 }
 
+impl Committed {
+    pub(in crate::kafka) fn of(element: &Element<'_>) -> Self {
+        Self {
+            offset: (element.offset >= 0).then_some(element.offset),
+            leader_epoch: element.leader_epoch,
+            metadata: element.metadata.to_vec(),
+        }
+    }
+}
+
 /// A partition's log start offset (inclusive) and log end offset (exclusive).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LogRange {
@@ -62,13 +72,7 @@ impl GroupClient {
             .map_err(ClientError::of)?;
         let results = list
             .iter()
-            .map(|element| {
-                fetched_from(&element, || Committed {
-                    offset: (element.offset >= 0).then_some(element.offset),
-                    leader_epoch: element.leader_epoch,
-                    metadata: element.metadata.to_vec(),
-                })
-            })
+            .map(|element| fetched_from(&element, || Committed::of(&element)))
             .collect();
         Ok(in_request_order(partitions, results))
     }

@@ -4,7 +4,6 @@
 //! is connected, the lookup lives on, and later uses the freed request (`rd_kafka_admin_coord_request`). Every admin request to
 //! a coordinator has this bug, and one that names its broker never enters that code.
 
-use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::ptr;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use rdkafka_sys::{self as sys, rd_kafka_admin_op_t};
 use super::acls::Rights;
 use super::{Client, Event, Failure, Options, Queue, array, event_result, raw, wait_for_result};
 use crate::kafka::TopicPartition;
-use crate::kafka::native::list;
+use crate::kafka::native::list::{self, Element};
 
 /// A group as its coordinator describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,13 +68,14 @@ impl Client {
         })
     }
 
-    /// Returns the topics in which a group has committed offsets, sorted. `coordinator` is the broker to ask.
-    pub(crate) fn committed_topics(
+    /// Reads each of a group's committed offsets, or its error. `coordinator` is the broker to ask.
+    pub(crate) fn group_offsets<T>(
         &self,
         group: &str,
         coordinator: i32,
         timeout: Duration,
-    ) -> Result<BTreeSet<String>, Failure> {
+        read: impl Fn(Element<'_>) -> T,
+    ) -> Result<Vec<T>, Failure> {
         let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPOFFSETS;
         let options = Options::new(self, operation, timeout)?;
         options.set_broker(coordinator)?;
@@ -95,7 +95,7 @@ impl Client {
             sys::rd_kafka_ListConsumerGroupOffsets_destroy(request);
         }
         let event = wait_for_result(&queue, timeout)?;
-        let mut topics = BTreeSet::new();
+        let mut offsets = Vec::new();
         // SAFETY: the result and all that it points to belong to the event, which lives to the end.
         unsafe {
             let result = sys::rd_kafka_event_ListConsumerGroupOffsets_result(event.0.as_ptr());
@@ -110,10 +110,10 @@ impl Client {
                 let partitions = list::elements(sys::rd_kafka_group_result_partitions(group));
                 let committed =
                     partitions.filter(|partition| partition.offset >= 0 || partition.code != 0);
-                topics.extend(committed.map(|partition| partition.topic.into_owned()));
+                offsets.extend(committed.map(&read));
             }
         }
-        Ok(topics)
+        Ok(offsets)
     }
 }
 
