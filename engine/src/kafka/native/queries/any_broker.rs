@@ -72,6 +72,8 @@ impl AnyBroker {
         let first_timeout = FIRST_BROKER_TIMEOUT.min(timeout / 4) + self.fetch_wait;
         let preferred = *self.preferred();
         let first = preferred.or_else(|| {
+            // SAFETY: a live client.
+            unsafe { self.connect(client) };
             // SAFETY: a live client. The call waits only for the client's first metadata.
             let controller = unsafe { rd_kafka_controllerid(client, raw::millis(first_timeout)) };
             (controller >= 0).then(|| *self.preferred().get_or_insert(controller))
@@ -121,6 +123,21 @@ impl AnyBroker {
         };
         if let Ok(broker @ 0..) = responder {
             self.prefer_responder(broker);
+        }
+    }
+
+    /// Makes a new client connect now. Without a request, librdkafka waits for its timer of one second. A member has
+    /// connected to join.
+    ///
+    /// # Safety
+    /// `client` is alive.
+    unsafe fn connect(&self, client: *mut rd_kafka_t) {
+        // SAFETY: a live client, as the caller guarantees.
+        unsafe {
+            if !self.is_member && rd_kafka_controllerid(client, 0) < 0 {
+                // This fails at once.
+                let _ = self.read_brokers(client, Duration::ZERO, |_| ());
+            }
         }
     }
 
