@@ -59,6 +59,13 @@ const MIN_CAUSAL_PARTITIONS_PER_FETCH: u64 = 2;
 /// idle member fetches from each broker 20 times a second.
 const CAUSAL_FETCH_WAIT_MS: u32 = 50;
 
+/// Each fetch and its response list all of a broker's partitions, since librdkafka has no fetch sessions. So a broker holds an
+/// idle fetch for a millisecond for each this many. It still responds at once to a new record.
+const PARTITIONS_PER_FETCH_WAIT_MS: u64 = 4;
+
+/// The max of that wait. A resumed partition waits this long if all others of its broker are idle.
+const MAX_FETCH_WAIT_MS: u64 = 250;
+
 /// A partition's max part with causal delivery: about the number of small records by which one partition may run ahead of
 /// the others. Records beyond that are discarded and fetched again.
 const MAX_CAUSAL_PARTITION_BYTES: u64 = 256 << 10;
@@ -122,7 +129,7 @@ impl FetchSizing {
 
     /// Returns the settings for records whose compression is unknown.
     pub(crate) fn unsampled_prefetch(self, topology: Topology) -> Prefetch {
-        topology.with_backoff(self.with_part_limit(topology, self.default_prefetch()))
+        self.fitted_to_partitions(topology, self.default_prefetch())
     }
 
     /// Returns a warning if the application's fetch size can exceed the budget at an ordinary compression ratio.
@@ -164,7 +171,18 @@ impl FetchSizing {
         let allowed = with_margin.max(fitting.min(self.default_bytes()));
         let bytes = self.wanted_bytes(topology).min(allowed);
         let prefetch = self.prefetch_of(bytes, topology.partitions_per_leader());
-        topology.with_backoff(self.with_part_limit(topology, prefetch))
+        self.fitted_to_partitions(topology, prefetch)
+    }
+
+    fn fitted_to_partitions(self, topology: Topology, prefetch: Prefetch) -> Prefetch {
+        let mut prefetch = topology.with_backoff(self.with_part_limit(topology, prefetch));
+        // Causal delivery and delays resume partitions all the time.
+        if !self.is_causal && !self.is_delayed {
+            let wait = topology.partitions_per_leader() / PARTITIONS_PER_FETCH_WAIT_MS;
+            let wait = wait.min(MAX_FETCH_WAIT_MS) as u32;
+            prefetch.fetch_wait_max_ms = prefetch.fetch_wait_max_ms.max(wait);
+        }
+        prefetch
     }
 
     /// Limits a partition's part of a fetch by its share of the buffers, since each pause discards one or two parts. A delay pauses a
@@ -292,6 +310,21 @@ mod tests {
             kib(PLAIN.prefetch(topology(1_000, 1, 0), 5)),
             (4_096, 1_024)
         );
+    }
+
+    #[test]
+    fn fetch_wait_grows_with_partitions_per_broker() {
+        let wait = |sizing: FetchSizing, partitions, leaders| {
+            let topology = topology(partitions, leaders, 0);
+            let wait = sizing.prefetch(topology, 5).fetch_wait_max_ms;
+            assert_eq!(sizing.unsampled_prefetch(topology).fetch_wait_max_ms, wait);
+            wait
+        };
+        let plain = [(8, 1), (1_000, 3), (800, 1), (9_000, 1)].map(|(n, l)| wait(PLAIN, n, l));
+        assert_eq!(plain, [100, 100, 200, 250]);
+        let (mut causal, mut delayed) = (PLAIN, PLAIN);
+        (causal.is_causal, delayed.is_delayed) = (true, true);
+        assert_eq!([causal, delayed].map(|it| wait(it, 9_000, 1)), [50, 100]);
     }
 
     #[test]

@@ -204,7 +204,7 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// Replaces the engine's fetch sizes, backoff and prefetch. `user` has the application's properties, which take precedence.
+    /// Replaces the engine's fetch sizes, waits and prefetch. `user` has the application's properties, which take precedence.
     pub(crate) fn set_fetch_sizes(&mut self, user: &ClientConfig, prefetch: Prefetch) {
         let Ok(resized) = prepare(user, prefetch) else {
             return;
@@ -213,6 +213,7 @@ impl Prepared {
             "fetch.max.bytes",
             "fetch.message.max.bytes",
             "fetch.queue.backoff.ms",
+            "fetch.wait.max.ms",
             "queued.min.messages",
             "queued.max.messages.kbytes",
         ] {
