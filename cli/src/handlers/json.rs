@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use keyway::decode::Part;
 use keyway::trace::{TRACEPARENT, TRACESTATE, TraceContext};
-use keyway::{Failure, Outcome, Reason, Record};
+use keyway::{Failure, Outcome, Record};
 use keyway_registry::{Decoded, SchemaId};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -51,14 +51,14 @@ impl Bytes<'_> {
 #[serde(untagged)]
 enum Value<'r> {
     Bytes(Bytes<'r>),
-    Json(Box<RawValue>),
+    Json(&'r RawValue),
 }
 
 impl<'r> Value<'r> {
-    /// Returns the JSON on one line if there is any, and otherwise the bytes.
+    /// Returns the JSON if there is any, and otherwise the bytes.
     fn of(
         part: Part,
-        json: Option<&[u8]>,
+        json: Option<&'r [u8]>,
         bytes: Option<&'r [u8]>,
     ) -> Result<Option<Self>, Outcome> {
         let Some(json) = json else {
@@ -67,11 +67,7 @@ impl<'r> Value<'r> {
         // Syntax errors quote nothing.
         let json: &RawValue = serde_json::from_slice(json)
             .map_err(|error| undecodable(part, format!("it is not JSON: {error}").into()))?;
-        // In valid JSON a line break is always whitespace.
-        let line = RawValue::from_string(json.get().replace(['\r', '\n'], " "));
-        Ok(Some(Self::Json(
-            line.map_err(|error| undecodable(part, Reason::of(error)))?,
-        )))
+        Ok(Some(Self::Json(json)))
     }
 }
 
@@ -154,6 +150,14 @@ fn serialize(
         };
     let mut line = Vec::new();
     escape::write_json(&mut line, &request).map_err(|error| error.to_string())?;
+    // In valid JSON a line break is always whitespace.
+    for byte in &mut line {
+        *byte = if matches!(*byte, b'\r' | b'\n') {
+            b' '
+        } else {
+            *byte
+        };
+    }
     Ok(line)
 }
 
