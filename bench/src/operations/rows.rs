@@ -26,7 +26,7 @@ pub(super) fn all() -> Vec<Row> {
     let one_key = Row {
         name: "replay-one-key",
         unit: "dead letters",
-        sizes: [100, 1_000],
+        sizes: [1_000, 100_000],
         quick_size: 10,
         round_trip: Duration::from_millis(5),
         metrics: &["ms", "Produce requests"],
