@@ -9,7 +9,6 @@ fn run_to_end(client: &ClientConfig, topic: &str) -> Result<Report, Box<dyn Erro
     for (partition, end) in group.log_ends(&partitions)? {
         ends.push((partition, end?.offset));
     }
-    // By default a new group starts at the log ends, and would be done at once.
     let builder = Keyway::builder(client.clone()).topics([topic]);
     let engine = builder.handler(handle).build()?.start()?;
     let deadline = Instant::now() + Duration::from_secs(3_600);
