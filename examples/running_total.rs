@@ -31,7 +31,7 @@ use tokio::time::sleep;
 
 /// The state of one partition.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Tally {
+struct Statistics {
     watermark: Option<i64>,
     total: u64,
     late: u64,
@@ -42,7 +42,7 @@ struct Payment {
     is_late: bool,
 }
 
-impl SerdeState for Tally {
+impl SerdeState for Statistics {
     const VERSION: u32 = 2;
     type Update = Payment;
 
@@ -57,7 +57,7 @@ impl SerdeState for Tally {
 
     fn upgrade(old: OldState<'_>) -> Option<Self> {
         match old.version() {
-            1 => old.decode().map(|TallyV1 { watermark, total }| Self {
+            1 => old.decode().map(|StatisticsV1 { watermark, total }| Self {
                 watermark,
                 total,
                 late: 0,
@@ -75,14 +75,14 @@ fn stream_time(commit: &RiderContext) -> Option<i64> {
 
 /// The state of version 1.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct TallyV1 {
+struct StatisticsV1 {
     watermark: Option<i64>,
     total: u64,
 }
 
 async fn handle(record: Record) -> Result<Outcome, Failure> {
     let cents: u64 = record.json()?;
-    let watermark = Tally::from_rider(&record.rider())?.watermark;
+    let watermark = Statistics::from_rider(&record.rider())?.watermark;
     let is_late = record.timestamp() < watermark;
     // As if for a web service, so that records complete out of order.
     let is_slow = record.offset() % 40 == 0;
@@ -115,7 +115,7 @@ const MEMBER_FLAG: &str = "--member";
 /// The exit code of a member that can't continue a partition's state.
 const STATE_EXIT_CODE: u8 = 3;
 
-impl SerdeState for TallyV1 {
+impl SerdeState for StatisticsV1 {
     const VERSION: u32 = 1;
     type Update = Payment;
 
@@ -151,8 +151,8 @@ async fn run_member(
     }
     let builder = Keyway::builder(client).topics([topic]);
     let builder = match version {
-        "1" => service::<TallyV1>(builder),
-        _ => service::<Tally>(builder),
+        "1" => service::<StatisticsV1>(builder),
+        _ => service::<Statistics>(builder),
     };
     let engine = builder.build()?.start()?;
     let stdin = std::thread::spawn(|| io::copy(&mut io::stdin(), &mut io::sink()));
@@ -266,10 +266,13 @@ impl Traffic<'_> {
             ..Committed::default()
         };
         for (partition, rider) in self.cluster.committed_riders()? {
-            let tally = Tally::from_rider(&rider)?;
-            all.total += tally.total;
-            all.late += tally.late;
-            if matches!(TallyV1::from_rider(&rider), Err(RiderError::Newer { .. })) {
+            let statistics = Statistics::from_rider(&rider)?;
+            all.total += statistics.total;
+            all.late += statistics.late;
+            if matches!(
+                StatisticsV1::from_rider(&rider),
+                Err(RiderError::Newer { .. })
+            ) {
                 all.upgraded.push((partition, rider));
             }
         }

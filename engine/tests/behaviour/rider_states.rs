@@ -16,12 +16,12 @@ const MODES: [CommitMode; 2] = [
 ];
 
 #[derive(Clone, Default)]
-struct Tally {
+struct Statistics {
     count: u8,
     watermark: u8,
 }
 
-impl RiderState for Tally {
+impl RiderState for Statistics {
     type Update = ();
 
     fn apply(&mut self, (): &()) {
@@ -38,11 +38,11 @@ impl RiderState for Tally {
     }
 }
 
-fn restore(assigned: &Assigned) -> Result<Tally, &'static str> {
+fn restore(assigned: &Assigned) -> Result<Statistics, &'static str> {
     match assigned.rider.bytes() {
-        Some(&[count, watermark]) => Ok(Tally { count, watermark }),
-        None if assigned.rider == Rider::None => Ok(Tally::default()),
-        _ => Err("not a tally"),
+        Some(&[count, watermark]) => Ok(Statistics { count, watermark }),
+        None if assigned.rider == Rider::None => Ok(Statistics::default()),
+        _ => Err("unknown bytes"),
     }
 }
 
@@ -63,7 +63,7 @@ fn stored(engine: &TestEngine) -> Rider {
     engine.committed("t", 0).expect("a commit").rider
 }
 
-fn tally(count: u8, watermark: u8) -> Rider {
+fn statistics(count: u8, watermark: u8) -> Rider {
     Rider::Present(vec![count, watermark])
 }
 
@@ -76,7 +76,7 @@ fn failed_restore_leaves_the_commit_intact() {
         let failing = base_builder()
             .commit_mode(mode)
             .handler(|_: &Record| Outcome::done_with(()))
-            .rider_state(|_| Err::<Tally, _>("unknown layout"));
+            .rider_state(|_| Err::<Statistics, _>("unknown layout"));
         engine.restart_as(failing).expect("valid");
         feed_at(&mut engine, 6);
         let Some(Err(error @ StopReason::RiderState { .. })) = engine.ended() else {
@@ -92,9 +92,9 @@ fn state_keeps_what_it_learns_from_a_commit() {
     for mode in MODES {
         let mut engine = engine(counter(mode));
         feed_at(&mut engine, 50);
-        assert_eq!(stored(&engine), tally(1, 50));
+        assert_eq!(stored(&engine), statistics(1, 50));
         feed_at(&mut engine, 20);
-        assert_eq!(stored(&engine), tally(2, 50), "{mode:?}");
+        assert_eq!(stored(&engine), statistics(2, 50), "{mode:?}");
     }
 }
 
@@ -109,7 +109,7 @@ fn unfinished_record_holds_the_stream_time() {
     for time in [10, 20, 30] {
         feed_at(&mut engine, time);
     }
-    assert_eq!(stored(&engine), tally(2, 20));
+    assert_eq!(stored(&engine), statistics(2, 20));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn panic_in_on_commit_leaves_the_commit_intact() {
             matches!(ended, Some(Err(StopReason::RiderState { .. }))),
             "{ended:?}"
         );
-        assert_eq!(stored(&engine), tally(1, 5));
+        assert_eq!(stored(&engine), statistics(1, 5));
     }
 }
 
@@ -145,10 +145,10 @@ fn handler_reads_the_stored_or_restored_rider() {
         let (mut engine, read) = reading(builder, || Outcome::done_with(()));
         feed_at(&mut engine, 10);
         feed_at(&mut engine, 20);
-        assert_eq!(read(), tally(1, 10));
+        assert_eq!(read(), statistics(1, 10));
         engine.crash();
         feed_at(&mut engine, 30);
-        assert_eq!(read(), tally(2, 20));
+        assert_eq!(read(), statistics(2, 20));
     }
 }
 
@@ -159,13 +159,13 @@ fn handler_reads_nothing_of_an_open_transaction() {
     engine.hold_commits(true);
     feed_at(&mut engine, 20);
     feed_at(&mut engine, 30);
-    assert_eq!(read(), tally(1, 10));
+    assert_eq!(read(), statistics(1, 10));
 }
 
 #[test]
 fn handler_reads_a_suppliers_rider_or_none() {
     let supplied = base_builder().rider(|_| Some(vec![7, 7]));
-    for (builder, expected) in [(supplied, tally(7, 7)), (base_builder(), Rider::None)] {
+    for (builder, expected) in [(supplied, statistics(7, 7)), (base_builder(), Rider::None)] {
         let (mut engine, read) = reading(builder, || Outcome::Done);
         feed_at(&mut engine, 10);
         feed_at(&mut engine, 20);
@@ -196,7 +196,7 @@ fn handler_returns_outputs_with_an_update() {
         feed_at(&mut engine, 10);
         assert_eq!(
             (engine.outputs().len(), stored(&engine)),
-            (outputs, tally(1, 10))
+            (outputs, statistics(1, 10))
         );
     }
 }

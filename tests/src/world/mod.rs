@@ -15,8 +15,8 @@
 //! let second = world.member("second").start();
 //! world.until_finished(100);
 //! second.end();
-//! let tally = world.verify(&Rules { committed: true, ..Rules::STRICT });
-//! assert!(tally.kills == 1 && tally.maps > 0, "the scenario really occurred: {tally:?}");
+//! let counts = world.verify(&Rules { committed: true, ..Rules::STRICT });
+//! assert!(counts.kills == 1 && counts.maps > 0, "the scenario really occurred: {counts:?}");
 //! ```
 //!
 //! The members' observers write the log under one lock, so events are in the order in which they happened. After a kill

@@ -31,12 +31,12 @@ const HAND_PACKED: u32 = 0;
 /// use keyway::{Builder, Failure, Outcome, Record, RiderContext, SerdeState};
 ///
 /// #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-/// struct Tally {
+/// struct Statistics {
 ///     bytes: u64,
 ///     watermark: Option<i64>,
 /// }
 ///
-/// impl SerdeState for Tally {
+/// impl SerdeState for Statistics {
 ///     const VERSION: u32 = 1;
 ///     type Update = u64;
 ///
@@ -52,14 +52,14 @@ const HAND_PACKED: u32 = 0;
 /// }
 ///
 /// fn handle(record: &Record) -> Result<Outcome, Failure> {
-///     if record.timestamp() < Tally::from_rider(&record.rider())?.watermark {
+///     if record.timestamp() < Statistics::from_rider(&record.rider())?.watermark {
 ///         println!("{} is late", record.id());
 ///     }
 ///     Ok(Outcome::done_with(record.size() as u64))
 /// }
 ///
 /// fn service(builder: Builder) -> Builder {
-///     builder.serde_state::<Tally>().handler(handle)
+///     builder.serde_state::<Statistics>().handler(handle)
 /// }
 /// ```
 pub trait SerdeState:

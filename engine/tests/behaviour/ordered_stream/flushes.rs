@@ -275,7 +275,7 @@ fn partial_flush_is_followed_by_a_request() {
 }
 
 #[test]
-fn full_hole_map_requests_a_flush_unless_it_is_throttled_or_retried() {
+fn full_hole_map_flushes_unless_throttled_or_retried() {
     let mut pipeline = Pipeline::with_flushes(base_builder().retry_delay(SECOND));
     pipeline.feed_unique(100, 5_500);
     let rows = pipeline.gather();
