@@ -102,19 +102,18 @@ impl GroupClient {
     pub(crate) fn count_fitting(&self, offsets: &[CommitOffset<'_>]) -> usize {
         let shared = self.shared();
         let limit = &shared.request_limit;
-        limit.count_fitting(offsets.iter().map(|offset| self.stored_bytes(offset)))
+        limit.count_fitting(self.stored_bytes(offsets))
     }
 
     /// Returns the bytes that a request with these offsets occupies in the coordinator's log, rounded up.
     pub(crate) fn request_bytes(&self, offsets: &[CommitOffset<'_>]) -> usize {
-        offsets.iter().map(|offset| self.stored_bytes(offset)).sum()
+        self.stored_bytes(offsets).sum()
     }
 
-    fn stored_bytes(&self, offset: &CommitOffset<'_>) -> usize {
-        PARTITION_OVERHEAD_BYTES
-            + self.shared().group_id().len()
-            + offset.tp.topic.len()
-            + offset.metadata.len()
+    fn stored_bytes(&self, offsets: &[CommitOffset<'_>]) -> impl Iterator<Item = usize> {
+        let overhead = PARTITION_OVERHEAD_BYTES + self.shared().group_id().len();
+        let sizes = offsets.iter();
+        sizes.map(move |offset| overhead + offset.tp.topic.len() + offset.metadata.len())
     }
 
     /// Records that a request was stored.
