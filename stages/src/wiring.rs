@@ -146,6 +146,7 @@ impl Wiring {
                 builder,
                 application.topic(source),
                 application.topic(changelog),
+                application.stores.is_durable(),
             );
         }
         let [handling, preparing, committing, observing] = [self; 4].map(Arc::clone);

@@ -179,7 +179,7 @@ pub(crate) trait Cluster {
     /// Sends outputs that have no input record (`Engine::send`). The result goes to the caller's receipt.
     fn send_standalone(&mut self, job: SendJob);
 
-    /// Returns the threads and clients that prepare the partitions of one assignment, whose folds have these changelogs.
+    /// Returns the threads and clients that prepare the partitions of one assignment, whose folds read these changelogs whole.
     fn preparers(&self, changelogs: Vec<TopicPartition>) -> Arc<dyn Preparers>;
 
     /// Responds to [`SourceEvent::TokenRefresh`].

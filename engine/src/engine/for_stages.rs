@@ -31,8 +31,14 @@ pub fn honour_key_offsets(mut builder: Builder) -> Builder {
     builder
 }
 
-/// Declares that `source` has a fold. Its `prepare` hook must call [`check_changelog`].
-pub fn declare_fold(mut builder: Builder, source: Arc<str>, changelog: Arc<str>) -> Builder {
+/// Declares that `source` has a fold, and whether its store is durable. Its `prepare` hook must call [`check_changelog`].
+pub fn declare_fold(
+    mut builder: Builder,
+    source: Arc<str>,
+    changelog: Arc<str>,
+    is_durable: bool,
+) -> Builder {
+    builder.hooks.folds.is_durable = is_durable;
     builder.hooks.folds.changelogs.insert(source, changelog);
     builder
 }

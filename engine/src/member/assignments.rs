@@ -49,7 +49,7 @@ impl<C: Cluster> Member<C> {
         match checked.and_then(|()| states.collect::<Result<Vec<_>, _>>()) {
             Ok(states) => {
                 let sources = ready.iter().map(|(_, partition, _)| partition);
-                let changelogs = sources.filter_map(|it| self.stages.changelog_of(it));
+                let changelogs = sources.filter_map(|it| self.stages.changelog_to_read(it));
                 let preparers = self.cluster.preparers(changelogs.collect());
                 for (&(slot, _, found), state) in ready.iter().zip(states) {
                     let result = self.begin_assignment(slot, found, state, &preparers, now);

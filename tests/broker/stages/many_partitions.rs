@@ -1,6 +1,8 @@
 //! Restoring many partitions at once: short changelogs are read together, and all others one by one.
 
+use keyway_tests::proxy::Proxy;
 use keyway_tests::proxy::simulated::SimulatedCluster;
+use keyway_tests::random::Random;
 
 use super::*;
 use crate::reader::OpenTransaction;
@@ -106,4 +108,32 @@ fn open_transaction_delays_only_its_partition() {
     open.abort();
     assert_restored(&fixture, &running, &words);
     stop(running);
+}
+
+#[test]
+fn durable_store_downloads_only_the_ends() {
+    const WORD_BYTES: usize = 100_000;
+    let mut random = Random::of(1);
+    let mut word =
+        || String::from_iter((0..WORD_BYTES).map(|_| char::from(random.below(33..127) as u8)));
+    let words = Vec::from_iter((0..200).map(|n| (n % 2, format!("k{n}"), word())));
+    let (fixture, directory) = (
+        folded(2, &words),
+        tempfile::tempdir().expect("a temporary directory"),
+    );
+    let [cold, warm] = [(); 2].map(|()| {
+        let proxy = Proxy::start(fixture.cluster);
+        let mut client = fixture.cluster.client();
+        client.set("bootstrap.servers", proxy.address());
+        // The member would sample its source for the fetch size.
+        client.set("fetch.max.bytes", "1048576");
+        let running = fixture
+            .durable_application(directory.path())
+            .start(&client)
+            .expect("the application starts");
+        wait_for_restores(&running, 2);
+        stop(running);
+        proxy.fetched_bytes()
+    });
+    assert!(warm < cold / 2, "{warm} of {cold} bytes");
 }

@@ -20,6 +20,8 @@ use crate::kafka::{TopicId, TopicPartition};
 pub(crate) struct FoldSettings {
     /// The changelog topic of each source that has a fold.
     pub(crate) changelogs: BTreeMap<Arc<str>, Arc<str>>,
+    /// True if the stores outlast an assignment, so that a restore may need only the end of a changelog.
+    pub(crate) is_durable: bool,
     pub(crate) accepted_losses: BTreeSet<String>,
 }
 

@@ -43,10 +43,11 @@ impl Stages {
         Ok(Fold::Absent(check.decide(None)?))
     }
 
-    /// Returns the changelog partition of a source with a fold.
-    pub(crate) fn changelog_of(&self, source: &TopicPartition) -> Option<TopicPartition> {
+    /// Returns the changelog partition of a source whose fold reads all of it at each assignment.
+    pub(crate) fn changelog_to_read(&self, source: &TopicPartition) -> Option<TopicPartition> {
         let topic = self.fold_settings.changelogs.get(&source.topic)?;
-        Some(TopicPartition::new(topic.clone(), source.partition))
+        (!self.fold_settings.is_durable)
+            .then(|| TopicPartition::new(topic.clone(), source.partition))
     }
 
     /// Returns what the partition's commits say of its fold.

@@ -14,7 +14,7 @@ use crate::api::hooks::{LogReader, Visit};
 use crate::kafka::{LogRange, TopicPartition, shorten_fetch_wait};
 
 /// The request timeout, after which the request is logged and retried.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for an open transaction between two checks for cancellation.
 const TRANSACTION_WAIT: Duration = Duration::from_secs(3);

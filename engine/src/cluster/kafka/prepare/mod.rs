@@ -34,7 +34,7 @@ pub(super) struct PreparingThreads {
 }
 
 impl PreparingThreads {
-    /// Returns the preparers of one assignment, whose folds have these changelogs.
+    /// Returns the preparers of one assignment, whose folds read these changelogs whole.
     pub(super) fn for_assignment(
         self: &Arc<Self>,
         changelogs: Vec<TopicPartition>,

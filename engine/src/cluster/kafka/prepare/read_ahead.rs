@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use keyway_causal::TopicId;
 
-use super::clients::Lease;
+use super::clients::{Lease, REQUEST_TIMEOUT};
 use crate::admin::Group;
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::{LogReader, Visit, Visited};
@@ -21,15 +21,14 @@ use crate::api::record::Record;
 use crate::config::budget::buffered_bytes;
 use crate::kafka::{LogRange, Polled, TopicPartition};
 
-/// The max length of a log that is read ahead, in offsets. A longer one takes longer to read than to request, and a store
-/// on disk may need only its end.
+/// The max length of a log that is read ahead, in offsets. A longer one takes longer to read than to request.
 const MAX_OFFSETS: i64 = 2_000;
 
 /// The max memory of one changelog topic's records, in bytes.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The timeout of each request. An unreachable leader delays the other partitions by this much.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of each query before the scan. An unreachable leader delays the other partitions by this much.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The changelog partitions of one assignment, by topic.
 pub(super) struct ReadAhead(BTreeMap<Arc<str>, Changelog>);
@@ -64,7 +63,7 @@ fn read_short_logs(
     topic: &str,
     partitions: &[TopicPartition],
 ) -> Option<HashMap<i32, WholeLog>> {
-    let client = client.with_timeout(REQUEST_TIMEOUT);
+    let client = client.with_timeout(QUERY_TIMEOUT);
     client.cross_check_metadata(topic);
     // The id comes first, so that an old topic's records never get a new topic's id.
     let topic_id = client.topic_id(topic).ok()?;
