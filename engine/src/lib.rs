@@ -83,8 +83,8 @@ pub use base::metrics;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::admin::{
-        all_groups, auto_create_topic, describe_group, group_rights, topic_rights, topics_matching,
-        transaction_log_error,
+        all_groups, auto_create_topic, available_log_ranges, describe_group, group_rights,
+        topic_rights, topics_matching, transaction_log_error,
     };
     pub use crate::engine::admin_api::{
         AdminHooks, AdminRequest, Hosts, Token, admin_api, answer_admin, host_name, set_limits,

@@ -123,7 +123,7 @@ impl Target {
 }
 
 impl ClusterArgs {
-    fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.timeout.unwrap_or(DEFAULT_TIMEOUT)
     }
 

@@ -1,10 +1,11 @@
 //! `keyway group list`.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
-use keyway::__private::{all_groups, describe_group};
+use keyway::__private::{all_groups, available_log_ranges, describe_group};
 use keyway::group::{Commit, Group, GroupError, GroupState, PerPartition};
 use keyway::{ClientError, TopicPartition};
 use serde::Serialize;
@@ -48,19 +49,18 @@ struct GroupSummary {
     error: Option<NamedError>,
 }
 
-struct Topic {
-    partitions: Vec<TopicPartition>,
-    /// Fetched only if a hole map is bound to it.
-    id: Option<topic_ids::Id>,
+/// The topics in which any group has a commit.
+struct Topics {
+    partitions: HashMap<Arc<str>, Vec<TopicPartition>>,
+    /// Only those to which a hole map is bound.
+    ids: HashMap<String, topic_ids::Id>,
     logs: Logs,
 }
 
-type Topics = HashMap<String, Result<Topic, GroupError>>;
-
 pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let cluster = args.cluster_args.admin_clients()?.cluster()?;
-    let names = all_groups(&cluster)?;
-    let described = query_each(&names, |name| {
+    let (names, timeout) = (all_groups(&cluster)?, args.cluster_args.timeout());
+    let described = query_each(&names, timeout, |name| {
         (name.to_owned(), describe_group(&cluster, name))
     });
     let commits = described
@@ -68,13 +68,15 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         .flat_map(|(_, group)| group)
         .flat_map(|(_, commits)| commits);
     // After the commits: logs only grow, so no commit is then beyond its log end offset.
-    let topics = fetch_topics(&cluster, commits);
+    let topics = Topics::fetch(&cluster, timeout, commits);
     let mut groups = Vec::from_iter(described.into_iter().map(|(group, described)| {
         let mut summary = GroupSummary {
             group,
             ..GroupSummary::default()
         };
-        let read = described.and_then(|(state, commits)| summary.read(state, commits, &topics));
+        let read = described.and_then(|(state, commits)| {
+            summary.read(state, commits, topics.as_ref().map_err(GroupError::clone)?)
+        });
         summary.error = read.err().map(|error| NamedError::new(error.name(), error));
         summary
     }));
@@ -90,30 +92,43 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     ))
 }
 
-/// Queries each topic that has one of these commits, once for all groups.
-fn fetch_topics<'c>(
-    cluster: &Group,
-    commits: impl Iterator<Item = &'c (TopicPartition, Result<Option<Commit>, ClientError>)>,
-) -> Topics {
-    let mut needs_id = BTreeMap::<_, bool>::new();
-    for (partition, commit) in commits {
-        let mut found = commit.iter().flatten();
-        *needs_id.entry(&*partition.topic).or_default() |=
-            found.any(|it| topic_ids::is_needed(&it.metadata));
-    }
-    let names = Vec::from_iter(needs_id.keys().map(|name| (*name).to_owned()));
-    // One by one, since a partition without a leader fails the whole request.
-    let topics = query_each(&names, |name| {
-        let topic = cluster.partitions_of(name).map(|partitions| Topic {
-            id: needs_id[name]
-                .then(|| topic_ids::fetch(cluster, name))
-                .flatten(),
-            logs: cluster.log_ranges(&partitions).map(HashMap::from_iter),
-            partitions,
+impl Topics {
+    /// Queries the topics of these commits, once for all groups.
+    fn fetch<'c>(
+        cluster: &Group,
+        timeout: Duration,
+        commits: impl Iterator<Item = &'c (TopicPartition, Result<Option<Commit>, ClientError>)>,
+    ) -> Result<Self, GroupError> {
+        let (mut partitions, mut bound) = (HashMap::<_, Vec<_>>::new(), BTreeSet::new());
+        for (partition, commit) in commits {
+            partitions.entry(Arc::clone(&partition.topic)).or_default();
+            if commit
+                .iter()
+                .flatten()
+                .any(|it| topic_ids::is_needed(&it.metadata))
+            {
+                bound.insert(partition.topic.to_string());
+            }
+        }
+        let mut all = cluster.all_partitions()?;
+        all.retain(|partition| partitions.contains_key(&partition.topic));
+        let logs = available_log_ranges(cluster, &all).map(HashMap::from_iter);
+        for partition in all {
+            partitions
+                .entry(Arc::clone(&partition.topic))
+                .or_default()
+                .push(partition);
+        }
+        let ids = query_each(&Vec::from_iter(bound), timeout, |name| {
+            Some((name.to_owned(), topic_ids::fetch(cluster, name)?))
         });
-        (name.to_owned(), topic)
-    });
-    topics.into_iter().collect()
+        let ids = ids.into_iter().flatten().collect();
+        Ok(Self {
+            partitions,
+            ids,
+            logs,
+        })
+    }
 }
 
 impl GroupSummary {
@@ -127,11 +142,11 @@ impl GroupSummary {
         let mut commits = HashMap::<_, _>::from_iter(commits);
         let mut positions = Vec::new();
         for name in names {
-            let topic = topics[&*name].as_ref().map_err(GroupError::clone)?;
-            positions.extend(topic.partitions.iter().map(|partition| {
+            let id = topics.ids.get(&*name).copied();
+            positions.extend(topics.partitions[&name].iter().map(|partition| {
                 let commit = commits.remove(partition).unwrap_or(Ok(None));
-                let log = log_of(&topic.logs, partition);
-                PartitionPosition::new(partition.clone(), topic.id, commit, log)
+                let log = log_of(&topics.logs, partition);
+                PartitionPosition::new(partition.clone(), id, commit, log)
             }));
         }
         set_owners(&mut positions, &state);

@@ -134,6 +134,23 @@ pub fn all_groups(cluster: &Group) -> Result<Vec<String>, GroupError> {
     Ok(names)
 }
 
+/// Like [`Group::log_ranges`], which waits for a partition without a leader and then fails for all. Here that one fails alone.
+///
+/// # Errors
+/// When the request times out.
+pub fn available_log_ranges(
+    cluster: &Group,
+    partitions: &[TopicPartition],
+) -> Result<PerPartition<Range<i64>>, GroupError> {
+    let about = "the log start and end offsets";
+    cluster.query_logs(
+        partitions,
+        about,
+        AdminClient::available_log_ranges,
+        |log| log.start..log.end,
+    )
+}
+
 /// Returns the state of any group, and its commits without those of open transactions. Unlike [`Group::state`] and
 /// [`Group::commits`], this needs no client for each group.
 ///

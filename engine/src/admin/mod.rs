@@ -25,7 +25,7 @@ use crate::kafka::{
 };
 use rdkafka::ClientConfig;
 
-pub use cluster::{all_groups, describe_group};
+pub use cluster::{all_groups, available_log_ranges, describe_group};
 pub use preflight::{
     auto_create_topic, group_rights, topic_rights, topics_matching, transaction_log_error,
 };

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
+use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 pub(crate) use self::coordinator::Coordinator;
 use super::TopicPartition;
@@ -309,6 +310,26 @@ impl AdminClient {
         timeout: Duration,
     ) -> Result<PerPartition<LogRange>, ClientError> {
         self.group.log_range(partitions, timeout)
+    }
+
+    /// Like [`log_ranges`](Self::log_ranges), but a partition without a leader fails alone, and at once.
+    pub(crate) fn available_log_ranges(
+        &self,
+        partitions: &[TopicPartition],
+        timeout: Duration,
+    ) -> Result<PerPartition<LogRange>, ClientError> {
+        let available = self.group.with_leaders(partitions, timeout)?;
+        let mut logs = HashMap::<_, _>::from_iter(self.log_ranges(&available, timeout)?);
+        let no_leader = || {
+            ClientError::of(Failure::of_code(
+                Rd::RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE as i32,
+            ))
+        };
+        let mut log_of = |partition| logs.remove(partition).unwrap_or_else(|| Err(no_leader()));
+        Ok(partitions
+            .iter()
+            .map(|it| (it.clone(), log_of(it)))
+            .collect())
     }
 
     /// Returns each partition's log end offset, including records of open transactions, and its leader epoch.

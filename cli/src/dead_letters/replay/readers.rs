@@ -25,10 +25,11 @@ pub(super) struct Readers {
     pub(super) incomplete: Option<String>,
 }
 
-/// Queries the cluster's groups, until one query fails or `max_time` has passed.
+/// Queries the cluster's groups, until one query fails or `max_time` has passed. `timeout` is that of one query.
 pub(super) fn find_others(
     cluster: &Group,
     failed: &FailedGroups,
+    timeout: Duration,
     max_time: Option<Duration>,
 ) -> Readers {
     if failed.is_empty() {
@@ -58,7 +59,7 @@ pub(super) fn find_others(
             .any(|sender| sender.as_deref() != Some(name))
             .then(|| name.to_owned())
     };
-    let mut names = Vec::from_iter(query_each(&groups, query).into_iter().flatten());
+    let mut names = Vec::from_iter(query_each(&groups, timeout, query).into_iter().flatten());
     names.sort();
     Readers {
         names,

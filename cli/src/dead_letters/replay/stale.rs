@@ -22,8 +22,13 @@ pub(super) fn check(args: &Args, cluster: &Group, failed: &FailedGroups, report:
             .filter_map(|topic| check_compaction(cluster, topic)),
     );
     // A mere warning is not worth a long wait in a cluster with many groups.
-    let max_time = args.allow_stale.then(|| args.topic_args.target.timeout());
-    let readers = readers::find_others(cluster, failed, max_time);
+    let timeout = args.topic_args.target.timeout();
+    let readers = readers::find_others(
+        cluster,
+        failed,
+        timeout,
+        args.allow_stale.then_some(timeout),
+    );
     if !readers.names.is_empty() {
         let detail = format!(
             "These groups get the records too, although they did not give them up, and can end on older values: {}.",

@@ -59,6 +59,23 @@ fn lists_and_commits_without_joining() {
     assert_eq!(offsets, [(tp(1), Ok(12))]);
 }
 
+#[test]
+fn leaderless_partition_fails_alone() {
+    let cluster = rdkafka::mocking::MockCluster::new(1).expect("a mock cluster");
+    cluster.create_topic(TOPIC, 2, 1).expect("created");
+    cluster.partition_leader(TOPIC, 0, None).expect("no leader");
+    let mut config = ClientConfig::new();
+    config
+        .set("bootstrap.servers", cluster.bootstrap_servers())
+        .set("group.id", "g");
+    let logs = admin(&config).available_log_ranges(&[tp(0), tp(1)], WAIT_TIMEOUT);
+    let ends = logs
+        .expect("a response")
+        .into_iter()
+        .map(|(_, log)| log.ok().map(|log| log.end));
+    assert_eq!(Vec::from_iter(ends), [None, Some(0)]);
+}
+
 /// If EOF were handled first, records that arrived together with it would be lost.
 #[test]
 fn reads_records_that_arrive_with_eof() {
