@@ -67,7 +67,7 @@ impl Operations {
                 match (row.measure)(&run) {
                     Ok(measured) => print_lines(row, size, &measured),
                     Err(error) => {
-                        failures.push(format!("{}, {size} {}: {error}", row.name, row.unit))
+                        failures.push(format!("{}, {size} {}: {error}", row.name, row.unit));
                     }
                 }
             }
