@@ -27,6 +27,14 @@ fn folded(partitions: i32, words: &[(i32, String, String)]) -> Fixture {
     fixture
 }
 
+/// Returns words of 100 kB that don't compress, each with its own key.
+fn large_words(partitions: i32, count: i32) -> Vec<(i32, String, String)> {
+    let mut random = Random::of(1);
+    let mut word =
+        || String::from_iter((0..100_000).map(|_| char::from(random.below(33..127) as u8)));
+    Vec::from_iter((0..count).map(|n| (n % partitions, format!("k{n}"), word())))
+}
+
 fn wait_for_restores(running: &Running, count: usize) {
     wait::until(&format!("{count} restores"), WAIT_TIMEOUT, || {
         assert!(running.ended().is_none(), "{:?}", running.ended());
@@ -81,8 +89,7 @@ fn restores_share_clients_and_requests() {
 #[test]
 fn short_changelogs_beyond_the_budget_are_whole() {
     // 24 MB, in logs that each take several fetches.
-    let word = |n| format!("{n}{}", "x".repeat(200_000));
-    let words = Vec::from_iter((0..120).map(|n| (n % 3, format!("k{n}"), word(n))));
+    let words = large_words(3, 240);
     let fixture = folded(3, &words);
     let running = fixture
         .start(concatenating_stage())
@@ -112,11 +119,7 @@ fn open_transaction_delays_only_its_partition() {
 
 #[test]
 fn durable_store_downloads_only_the_ends() {
-    const WORD_BYTES: usize = 100_000;
-    let mut random = Random::of(1);
-    let mut word =
-        || String::from_iter((0..WORD_BYTES).map(|_| char::from(random.below(33..127) as u8)));
-    let words = Vec::from_iter((0..200).map(|n| (n % 2, format!("k{n}"), word())));
+    let words = large_words(2, 200);
     let (fixture, directory) = (
         folded(2, &words),
         tempfile::tempdir().expect("a temporary directory"),
