@@ -443,7 +443,7 @@ impl ReportTimer {
 
 #[cfg(test)]
 mod tests {
-    use keyway_core::TaskRef;
+    use keyway_core::{Next, TaskRef};
 
     use super::*;
     use crate::workers::testing::Fixture;
@@ -473,6 +473,36 @@ mod tests {
             buffer.push(result);
             buffer.send();
             assert_eq!(wake_ups.len(), expected);
+        }
+        assert!(!reports.may_sleep_until_failure());
+    }
+
+    /// The member has slept through the signal of the success, so its results are still in the queue.
+    #[test]
+    fn pool_failure_wakes_a_quiet_member() {
+        let (fixture, (woken, wake_ups)) = (Fixture::new(), crossbeam_channel::unbounded());
+        let hook = move || woken.send(()).expect("a receiver");
+        let (sender, reports) = reports(Arc::new(Wake::new(hook)));
+        let queue = Arc::new(ReadyQueue::<Message>::default());
+        queue.push(fixture.records(&[(1, 0), (2, 1)]));
+        let mut calls = Vec::new();
+        for mut worker in queue.staff(2).new_workers {
+            let (Next::Record(task, ()), _) = queue.next(&mut worker, None, |_| Some(())) else {
+                panic!("each worker has a record");
+            };
+            calls.push((worker, task));
+        }
+        assert!(reports.may_sleep_until_failure());
+        for ((mut worker, Task { at, payload }), fails) in calls.into_iter().zip([false, true]) {
+            let result = if fails {
+                failed_result(at, payload)
+            } else {
+                TaskResult::new(at, Verdict::Done)
+            };
+            let must_signal = queue.finish(&mut worker, (result, Duration::ZERO));
+            assert!(must_signal, "fails: {fails}");
+            sender.signal(RouteId(0), &queue);
+            assert_eq!(wake_ups.len(), usize::from(fails));
         }
         assert!(!reports.may_sleep_until_failure());
     }
