@@ -78,7 +78,6 @@ fn internal_topics_are_read_only_by_name() {
     assert!(!subscription.reads("__transaction_state"));
 }
 
-/// A search of the list for each name would outlast the deadline of the tests.
 #[test]
 fn many_names_are_deduplicated() {
     const DISTINCT: usize = 200_000;
