@@ -40,7 +40,7 @@ use keyway::{Engine, Failure};
 use tokio::time::timeout;
 
 use crate::driver::{
-    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error,
+    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error, connected,
     needs_read_only_check,
 };
 use crate::owner::is_serializable;
@@ -113,9 +113,9 @@ fn reject_read_only(response: &[SimpleQueryMessage]) -> Result<(), HookError> {
 /// Takes a connection from the pool.
 ///
 /// # Errors
-/// [`Failure::connect_failed`], since nothing of the record was sent.
+/// [`Failure::unavailable`], so the record waits and uses no attempt.
 pub async fn connect(pool: &Pool) -> Result<Client, Failure> {
-    pool.get().await.map_err(Failure::connect_failed)
+    connected(pool.get()).await
 }
 
 /// Returns the failure for an error of any statement: see [`crate::classify`].

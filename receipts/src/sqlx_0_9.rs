@@ -36,7 +36,7 @@ use sqlx::{Error, PgConnection, PgPool, PgTransaction, Postgres, Row as _};
 use tokio::time::timeout;
 
 use crate::driver::{
-    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error,
+    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error, connected,
     needs_read_only_check,
 };
 use crate::owner::is_serializable;
@@ -74,13 +74,16 @@ async fn is_reusable(connection: &mut PgConnection, age: Duration) -> Result<boo
 /// their server goes silent.
 ///
 /// # Errors
-/// [`Failure::connect_failed`].
+/// [`Failure::unavailable`], so the record waits and uses no attempt.
 pub async fn connect(pool: &PgPool) -> Result<Connection, Failure> {
-    let result = pool.acquire().await;
-    if matches!(result, Err(Error::PoolTimedOut)) {
-        close_idle(pool);
-    }
-    result.map(Connection).map_err(Failure::connect_failed)
+    let acquire = async {
+        let result = pool.acquire().await;
+        if matches!(result, Err(Error::PoolTimedOut)) {
+            close_idle(pool);
+        }
+        result
+    };
+    connected(acquire).await.map(Connection)
 }
 
 /// If the server is silent, each of these would cost another call its timeout.
@@ -98,10 +101,10 @@ impl Connection {
     /// Begins the transaction for a [claim](Receipts::claim).
     ///
     /// # Errors
-    /// [`Failure::connect_failed`], since nothing of the record was sent.
+    /// As [`connect`].
     pub async fn begin(&mut self) -> Result<PgTransaction<'_>, Failure> {
         let result = sqlx::Connection::begin(&mut *self.0).await;
-        result.map_err(Failure::connect_failed)
+        result.map_err(Failure::unavailable)
     }
 }
 

@@ -181,7 +181,6 @@ async fn run() {
 fn log_failure(result: Result<usize, &Failure>) {
     let Err(failure) = result else { return };
     match failure.reason().as_str() {
-        text if *failure == Failure::connect_failed(text) => println!("connect failed: {text}"),
         text if *failure == Failure::connection_lost(text) => println!("connection lost: {text}"),
         text => println!("failed: {text}"),
     }
