@@ -11,6 +11,7 @@ mod inspect;
 mod list;
 mod park;
 mod reset;
+mod scope;
 mod scrub;
 mod serve;
 mod wait;

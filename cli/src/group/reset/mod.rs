@@ -10,7 +10,8 @@ use keyway_offsets::Offset;
 use keyway_rider::descriptor::metadata_after_reset;
 use serde::Serialize;
 
-use self::target::{ResetTarget, Scope, select};
+use self::target::{ResetTarget, select};
+use super::scope::Scope;
 use super::{CommandError, NamedError, Target, print_json, print_text, summary_line};
 use crate::cluster::position::{PartitionPosition, remaining_below};
 use crate::output::table::{Row, table};

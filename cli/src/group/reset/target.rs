@@ -5,6 +5,7 @@ use keyway::group::{Group, GroupError};
 
 use crate::cluster::CommandError;
 use crate::cluster::position::{PartitionPosition, fetch_positions_checked};
+use crate::group::scope::Scope;
 use crate::output::log::print_error;
 use crate::parse;
 
@@ -85,35 +86,6 @@ fn offsets_at_time(
     found.map(|(_, offset)| offset.map_err(to_error)).collect()
 }
 
-/// A topic, or some of its partitions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Scope {
-    topic: String,
-    /// The selected partitions; empty for all partitions of the topic.
-    partitions: Vec<i32>,
-}
-
-impl Scope {
-    /// Parses `orders`, `orders:4`, `orders/4` and `orders:0,1,2`.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        const EXPECTED: &str = "a topic, or a topic with partitions, like orders:4 or orders:0,1,2";
-        let number = |text: &str| text.trim().parse().ok().filter(|number| *number >= 0);
-        let (topic, partitions) = match text.split_once([':', '/']) {
-            Some((topic, list)) => (topic, list.split(',').map(number).collect()),
-            None => (text, Some(Vec::new())),
-        };
-        match (topic.trim().to_owned(), partitions) {
-            (topic, Some(partitions)) if !topic.is_empty() => Ok(Self { topic, partitions }),
-            _ => Err(EXPECTED.to_owned()),
-        }
-    }
-
-    fn includes(&self, tp: &TopicPartition) -> bool {
-        *tp.topic == self.topic
-            && (self.partitions.is_empty() || self.partitions.contains(&tp.partition))
-    }
-}
-
 /// Fetches the positions of the selected partitions; without `scopes`, those of all topics in which the group has a
 /// commit.
 pub(super) fn select(
@@ -138,20 +110,4 @@ pub(super) fn select(
         }
     }
     Ok(positions)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_topic_with_partitions() {
-        for (text, partitions) in [("a-1", &[][..]), ("a-1/4", &[4]), ("a-1:0, 2", &[0, 2])] {
-            let scope = Scope::parse(text).expect(text);
-            assert_eq!((&*scope.topic, &*scope.partitions), ("a-1", partitions));
-        }
-        for text in ["", ":1", "a:", "a:-1", "a:1:2"] {
-            assert!(Scope::parse(text).is_err(), "{text}");
-        }
-    }
 }
