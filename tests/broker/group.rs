@@ -189,6 +189,26 @@ fn scrub_removes_rider_and_keeps_holes() {
 }
 
 #[test]
+fn scrub_of_one_partition_keeps_the_other_riders() {
+    let world = stopped_under_protocol(Protocol::Range);
+    let before = world.committed();
+    let scrub = |partitions| {
+        let scope = format!("{}:{partitions}", world.topic);
+        group(&world, "scrub", &["--topic", &scope, "--yes"])
+    };
+
+    let missing = scrub("1,7");
+    assert_eq!(missing.code, 1, "{missing:?}");
+    assert_eq!(world.committed(), before);
+
+    let done = scrub("1");
+    assert_eq!((done.code, &done.json["changed"]), (0, &json!(1)));
+    let after = world.committed();
+    assert_eq!(after[0], before[0]);
+    assert_eq!(rider_of(&after[1]), Rider::None);
+}
+
+#[test]
 fn scrub_all_clears_metadata_and_counts_repeats() {
     let world = stopped_with_holes_and_riders();
     let before = world.committed();

@@ -7,7 +7,7 @@ use keyway::TopicPartition;
 pub(super) struct Scope {
     pub(super) topic: String,
     /// The selected partitions; empty for all partitions of the topic.
-    pub(super) partitions: Vec<i32>,
+    partitions: Vec<i32>,
 }
 
 impl Scope {
@@ -23,6 +23,12 @@ impl Scope {
             (topic, Some(partitions)) if !topic.is_empty() => Ok(Self { topic, partitions }),
             _ => Err(EXPECTED.to_owned()),
         }
+    }
+
+    /// Returns the partitions that were named.
+    pub(super) fn named(&self) -> impl Iterator<Item = TopicPartition> {
+        let partitions = self.partitions.iter();
+        partitions.map(|&number| TopicPartition::new(&*self.topic, number))
     }
 
     pub(super) fn includes(&self, tp: &TopicPartition) -> bool {

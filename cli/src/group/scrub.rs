@@ -1,6 +1,5 @@
 //! `keyway group scrub`.
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use keyway::TopicPartition;
@@ -9,6 +8,7 @@ use keyway_offsets::{DEFAULT_CAP_CHARS, DEFAULT_MAX_WINDOW, HoleMap, Limits, Off
 use keyway_rider::{CommitMap, Metadata, Offer, Rider, TextFormat, without_rider};
 use serde::Serialize;
 
+use super::scope::Scope;
 use super::{
     CommandError, NamedError, RiderJson, Target, print_json, print_text, summary_line, utf16_len,
 };
@@ -35,9 +35,9 @@ pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
 
-    /// Change only commits in this topic. May be repeated [default: all topics]
-    #[arg(long = "topic", value_name = "TOPIC", short_alias = 't', num_args = 1..)]
-    topics: Vec<String>,
+    /// Change only commits in this topic, or in these partitions of it. May be repeated [default: all topics]
+    #[arg(long = "topic", value_name = "TOPIC[:P,..]", short_alias = 't', num_args = 1.., value_parser = Scope::parse)]
+    scopes: Vec<Scope>,
 
     /// Remove the hole maps too. Records that are complete above the committed offsets then run again
     #[arg(long)]
@@ -119,8 +119,8 @@ struct Partition {
 
 pub(super) fn scrub(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let group = args.target.open(None, OpenTransactions::WaitFor)?;
-    let commits = select(&group, &args.topics)?;
-    if let Some(suffix) = missing_commits_suffix(&commits, args) {
+    let commits = select(&group, &args.scopes)?;
+    if let Some(suffix) = missing_commits_suffix(&commits, &args.scopes) {
         return Err(CommandError::nothing_committed(&group, &suffix));
     }
     group.ensure_stopped()?;
@@ -166,12 +166,12 @@ pub(super) fn scrub(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     })
 }
 
-/// Returns the commits in the selected topics. Fails if one of them can't be read.
-fn select(group: &Group, topics: &[String]) -> Result<Vec<(TopicPartition, Commit)>, GroupError> {
+/// Returns the commits in the selected partitions. Fails if one of them can't be read.
+fn select(group: &Group, scopes: &[Scope]) -> Result<Vec<(TopicPartition, Commit)>, GroupError> {
     group
         .commits()?
         .into_iter()
-        .filter(|(tp, _)| topics.is_empty() || topics.iter().any(|topic| **topic == *tp.topic))
+        .filter(|(tp, _)| scopes.is_empty() || scopes.iter().any(|scope| scope.includes(tp)))
         .map(|(partition, commit)| match commit {
             Ok(commit) => Ok((partition, commit)),
             Err(error) => Err(GroupError::Unreadable { partition, error }),
@@ -179,16 +179,20 @@ fn select(group: &Group, topics: &[String]) -> Result<Vec<(TopicPartition, Commi
         .collect()
 }
 
-/// Returns the suffix for the error message if a selected topic, or the whole group, has no commits.
-fn missing_commits_suffix(commits: &[(TopicPartition, Commit)], args: &Args) -> Option<String> {
-    if args.topics.is_empty() {
-        return commits.is_empty().then(String::new);
+/// Returns the suffix for the error message if a selected topic or partition, or the whole group, has no commits.
+fn missing_commits_suffix(
+    commits: &[(TopicPartition, Commit)],
+    scopes: &[Scope],
+) -> Option<String> {
+    let found = || commits.iter().map(|(tp, _)| tp);
+    let mut named = scopes.iter().flat_map(Scope::named);
+    if let Some(missing) = named.find(|named| found().all(|tp| tp != named)) {
+        return Some(format!(" in partition {missing}"));
     }
-    let found: BTreeSet<&str> = commits.iter().map(|(tp, _)| &*tp.topic).collect();
-    args.topics
-        .iter()
-        .find(|topic| !found.contains(topic.as_str()))
-        .map(|topic| format!(" in topic {topic}"))
+    match scopes.iter().find(|it| !found().any(|tp| it.includes(tp))) {
+        Some(scope) => Some(format!(" in topic {}", scope.topic)),
+        None => commits.is_empty().then(String::new),
+    }
 }
 
 fn plan(

@@ -203,7 +203,7 @@ impl RiderSettings {
             Err(panic) => ("panicked", format!("restoring it panicked: {panic}")),
         };
         if assigned.rider == Rider::Unreadable {
-            reason += ". The committed rider is unreadable. To start without it, stop the group and run `keyway group scrub --all`";
+            reason += ". The committed rider is unreadable, so a scrub needs `--all`";
         }
         Err(state_error(partition, label, reason))
     }

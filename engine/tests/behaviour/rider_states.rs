@@ -82,7 +82,9 @@ fn failed_restore_leaves_the_commit_intact() {
         let Some(Err(error @ StopReason::RiderState { .. })) = engine.ended() else {
             panic!("{:?}", engine.ended());
         };
-        assert!(error.to_string().contains("unknown layout"), "{error}");
+        for text in ["unknown layout", "`keyway group scrub --topic t:0`"] {
+            assert!(error.to_string().contains(text), "{error}");
+        }
         assert_eq!(engine.committed("t", 0), commit);
     }
 }

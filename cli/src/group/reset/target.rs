@@ -1,6 +1,5 @@
 //! The options that select the partitions to reset and their target offsets.
 
-use keyway::TopicPartition;
 use keyway::group::{Group, GroupError};
 
 use crate::cluster::CommandError;
@@ -97,17 +96,12 @@ pub(super) fn select(
     positions.retain(|position| {
         scopes.is_empty() || scopes.iter().any(|scope| scope.includes(&position.tp))
     });
-    for Scope { topic, partitions } in scopes {
-        let mut named = partitions
-            .iter()
-            .map(|&number| TopicPartition::new(&**topic, number));
-        if let Some(missing) = named.find(|tp| positions.iter().all(|position| position.tp != *tp))
-        {
-            return Err(CommandError::NotFound {
-                name: "no_such_partition",
-                error: format!("there is no partition {missing}"),
-            });
-        }
+    let mut named = scopes.iter().flat_map(Scope::named);
+    if let Some(missing) = named.find(|tp| positions.iter().all(|position| position.tp != *tp)) {
+        return Err(CommandError::NotFound {
+            name: "no_such_partition",
+            error: format!("there is no partition {missing}"),
+        });
     }
     Ok(positions)
 }

@@ -118,8 +118,10 @@ pub enum StopReason {
     /// any commit. Its last commit is intact.
     #[error(
         "the rider state of {partition} can't be continued, since {}. Its last commit is intact: fix the program, or run the \
-         version that wrote it. To start from `Rider::None`, stop the group and run `keyway group scrub`",
-        logged_error(.reason)
+         version that wrote it. To discard this partition's state, stop the group and run `keyway group scrub --topic {}:{}`",
+        logged_error(.reason),
+        .partition.topic,
+        .partition.partition
     )]
     #[non_exhaustive]
     RiderState {
