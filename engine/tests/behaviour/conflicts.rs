@@ -1,56 +1,19 @@
 //! A record whose database transaction keeps conflicting uses no attempt, but becomes visible.
 
-use std::fmt::Debug;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keyway::__private::conflict;
 use keyway::{Builder, Exhausted, Failure, Outcome, Record, Retry};
 use serde_json::json;
-use tracing::field::Field;
-use tracing::{Event, Level, Metadata, Subscriber, span};
 
 use super::cluster::TestEngine;
 use super::status_helpers::{MINUTE, assert_json_contains, feed, json_of, problem_kinds};
+use super::warnings::Warnings;
 use super::world::{SECOND, base_builder, engine};
 
-/// Collects the warnings of this thread. Each test here needs one, since `tracing` caches that a line has no subscriber.
-#[derive(Clone, Default)]
-struct Warnings(Arc<Mutex<Vec<String>>>);
-
-impl Warnings {
-    fn capture() -> (Self, impl Sized) {
-        let warnings = Self::default();
-        (warnings.clone(), tracing::subscriber::set_default(warnings))
-    }
-
-    fn conflicts(&self) -> usize {
-        let lines = self.0.lock().expect("no panic");
-        let is_conflict = |line: &&String| line.starts_with("a key is stuck");
-        lines.iter().filter(is_conflict).count()
-    }
-}
-
-impl Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() == Level::WARN
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        let mut lines = self.0.lock().expect("no panic");
-        event.record(&mut |_: &Field, value: &dyn Debug| lines.push(format!("{value:?}")));
-    }
-
-    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-    fn enter(&self, _: &span::Id) {}
-    fn exit(&self, _: &span::Id) {}
-}
+const STUCK: &str = "a key is stuck";
 
 fn conflicted() -> Outcome {
     conflict(false, Failure::from("can't serialize")).into()
@@ -88,7 +51,7 @@ fn endless_conflict_is_a_stuck_key() {
         let (mut engine, has_ended) = conflicting(builder, is_async);
         feed(&mut engine, &[("ann", "slow"), ("ann", ""), ("bob", "")]);
         assert!(problem_kinds(engine.advance(shown_after - 2 * SECOND)).is_empty());
-        assert_eq!(warnings.conflicts(), 0);
+        assert_eq!(warnings.count(STUCK), 0);
 
         assert_eq!(problem_kinds(engine.advance(5 * SECOND)), ["key_fails"]);
         let status = json_of(&mut engine, "/status");
@@ -102,7 +65,7 @@ fn endless_conflict_is_a_stuck_key() {
         );
         let status = engine.advance(2 * MINUTE).status();
         assert_eq!((status.keys_failing(), status.failed), (1, 0));
-        assert_eq!((status.completed, warnings.conflicts()), (1, 1));
+        assert_eq!((status.completed, warnings.count(STUCK)), (1, 1));
 
         has_ended.store(true, Relaxed);
         assert!(problem_kinds(engine.advance(3 * SECOND)).is_empty());
@@ -117,7 +80,7 @@ fn batch_shows_each_key_once() {
     let mut engine = engine(builder.batch_handler(|_: Vec<Record>| conflicted()));
     feed(&mut engine, &[("ann", ""), ("ann", ""), ("bob", "")]);
     let kinds = problem_kinds(engine.advance(MINUTE + 3 * SECOND));
-    assert_eq!((kinds, warnings.conflicts()), (vec!["key_fails"; 2], 2));
+    assert_eq!((kinds, warnings.count(STUCK)), (vec!["key_fails"; 2], 2));
 }
 
 #[test]
@@ -162,6 +125,6 @@ fn busy_row_and_postponements_are_not_stuck() {
             assert_eq!(engine.advance(SECOND).status().keys_failing(), 0);
         }
         assert!(engine.status().completed < 200);
-        assert_eq!(warnings.conflicts(), 0);
+        assert_eq!(warnings.count(STUCK), 0);
     }
 }

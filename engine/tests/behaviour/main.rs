@@ -85,6 +85,7 @@ mod unavailable;
 mod verdicts;
 mod versions;
 mod wakes;
+mod warnings;
 mod world;
 
 /// See [`world::EitherHandler`].
