@@ -10,6 +10,7 @@ use keyway_causal::{Channel, HEADER, LINEAGE_HEADER, Lineage, Position, find_cau
 
 use super::causal::{base_builder, encode_causes, handle, started_records};
 use super::cluster::{TestEngine, TestRecord, client, out, topic_id};
+use super::warnings::Warnings;
 use super::world::{SECOND, engine};
 
 pub(crate) const MODES: [CommitMode; 2] = [
@@ -301,16 +302,20 @@ fn beside_rider(bytes: std::sync::Arc<AtomicUsize>) -> TestEngine {
 #[test]
 fn lineages_leave_space_for_the_rider() {
     for (bytes, started) in [(1, 2), (1_600, 2), (2_200, 1), (2_800, 1)] {
+        let (warnings, _guard) = Warnings::capture();
         let mut engine = beside_rider(AtomicUsize::new(bytes).into());
         engine.feed_record(answer(0, 1, 2)).advance(SECOND);
         assert_eq!(started_answers(&engine).len(), started, "{bytes} bytes");
         let causal = engine.status().causal.clone().expect("causal delivery");
         assert_eq!(causal.lineage_fallbacks.shard_full, 2 - started as u64);
+        engine.advance(10 * SECOND);
+        assert_eq!(warnings.count("a commit has no space"), 2 - started);
     }
 }
 
 #[test]
 fn growing_rider_gets_the_space_back() {
+    let _warnings = Warnings::capture();
     let bytes = std::sync::Arc::new(AtomicUsize::new(1));
     let mut engine = beside_rider(bytes.clone());
     let names_questions = |engine: &TestEngine| {

@@ -26,6 +26,7 @@ pub(super) struct Stats {
     /// When each held record was first seen waiting.
     held_since: HashMap<(PartitionSlot, Offset), Timestamp>,
     budget_warned_at: Option<Timestamp>,
+    has_warned_of_whole_stamps: bool,
 }
 
 impl Causal {
@@ -83,7 +84,21 @@ impl Causal {
             failure: self.last_error.clone(),
         };
         self.warn_if_near_budget(&status, now);
+        self.warn_if_lineages_dont_fit(&status);
         status
+    }
+
+    /// Warns once, since the space stays short until the program or its settings change.
+    fn warn_if_lineages_dont_fit(&mut self, status: &CausalStatus) {
+        if status.lineage_fallbacks.shard_full > 0 && !self.stats.has_warned_of_whole_stamps {
+            self.stats.has_warned_of_whole_stamps = true;
+            tracing::warn!(
+                channels = status.frontier_channels,
+                runbook = runbook::CAUSAL_DELIVERY,
+                "a commit has no space to follow lineages, so records wait for all that their sender had read, and a failing \
+                 record blocks unrelated ones: raise `metadata_limit`, or shrink the rider"
+            );
+        }
     }
 
     /// Warns when the causal header (stamp), or the causal state in a commit (shard), nears its size limit. The engine
