@@ -7,7 +7,7 @@ use crate::base::runbook;
 use crate::base::setting_names::Advice;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
-const REMEDY: &str = "set `stamp_outputs` in the services that write them";
+const REMEDY: &str = "set `stamp_outputs` in the services that write effects to them";
 
 pub(super) struct MissingStamps {
     /// False if the user has said which topics have stamps.

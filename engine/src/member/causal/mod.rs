@@ -39,6 +39,7 @@ use super::context::Context;
 use super::gate::EngineCore;
 use super::slots::{Slots, SlottedPartition};
 use crate::api::subscription::Subscription;
+use crate::base::log_limit::log;
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::causal::delivered::DeliveredPast;
@@ -278,7 +279,9 @@ impl Causal {
                     if let Some(error) =
                         missing_topic_error(gate, self.subscription.names(), &metadata)
                     {
-                        tracing::warn!(
+                        log!(
+                            self.last_error.as_ref() != Some(&error),
+                            warn,
                             %error,
                             runbook = runbook::CAUSAL_DELIVERY,
                             "a subscribed topic does not exist: no partition starts until it is created"

@@ -11,7 +11,7 @@ use crate::base::log_limit::{LineKind, log};
 use crate::base::metrics;
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::kafka::{ClientError, TopicPartition};
+use crate::kafka::{ClientError, DeniedWhat, TopicPartition};
 use crate::member::context::{Context, warn_on_error};
 use crate::member::topics::Topics;
 use crate::status::health::unreadable;
@@ -102,13 +102,11 @@ impl HealthMonitor {
 pub(super) fn log_denied(error: &ClientError, partition: Option<&TopicPartition>) {
     let topic = partition.map(|partition| &*partition.topic);
     let partition = partition.map(tracing::field::display);
-    tracing::error!(
-        %error,
-        topic,
-        partition,
-        runbook = runbook::DENIED,
-        "access denied: retrying until it is granted"
-    );
+    let message = match error.denied_what() {
+        Some(DeniedWhat::MissingTopic(_)) => "a topic is missing: retrying until it is created",
+        _ => "access denied: retrying until it is granted",
+    };
+    tracing::error!(%error, topic, partition, runbook = runbook::DENIED, "{message}");
 }
 
 /// Pauses a partition at its current position, because its next records can't be decoded. A probe retries it periodically.
