@@ -106,7 +106,7 @@ fn database_restart() {
             ledger.schema.server.crash();
             drop(response);
             ledger.pay();
-            member.until_logged("failed: Error occurred while creating a new object");
+            member.until_logged("unavailable: ");
             ledger.schema.server.start();
             ledger.schema.reconnect();
             ledger.finish(member);
