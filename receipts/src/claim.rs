@@ -13,7 +13,7 @@ use std::slice;
 use std::sync::atomic::Ordering;
 
 use keyway::__private::{group_of_record, replay_of};
-use keyway::{Failure, FailureAction, Outcome, Output, Record, RecordOrigin};
+use keyway::{Failure, Outcome, Output, Record, RecordOrigin};
 
 use crate::executor::{Executor, call, unexpected_result};
 use crate::owner::Owner;
@@ -42,11 +42,8 @@ impl Receipts {
     /// `idle_in_transaction_session_timeout` or `statement_timeout`, the transaction gets one of 10 s or 5 s.
     ///
     /// # Errors
-    /// [`Failure::stop`] if the name belongs to another group, two pruners run, or the record has no topic id.
-    ///
-    /// No other error uses an attempt: the record may have been applied before, and a replay of its dead letter would apply it
-    /// again. So it waits, with [`Failure::unavailable`], while the statement fails or the schema is out of date, and from a
-    /// failover or a restore until you confirm it.
+    /// The executor's. [`Failure::unavailable`] from a failover or a restore until you confirm it, and while the schema is out of
+    /// date. [`Failure::stop`] if the name belongs to another group, two pruners run, or the record has no topic id.
     pub async fn claim(&self, tx: &mut impl Executor, record: &Record) -> Result<Claim, Failure> {
         let mut claims = self.claim_batch(tx, slice::from_ref(record)).await?;
         claims.pop().ok_or_else(unexpected_result)
@@ -57,18 +54,6 @@ impl Receipts {
     /// # Errors
     /// As [`Receipts::claim`].
     pub async fn claim_batch(
-        &self,
-        tx: &mut impl Executor,
-        records: &[Record],
-    ) -> Result<Vec<Claim>, Failure> {
-        let claims = self.try_claim(tx, records).await;
-        claims.map_err(|failure| match failure.action() {
-            FailureAction::Stop | FailureAction::Conflict { .. } => failure,
-            _ => Failure::unavailable(failure),
-        })
-    }
-
-    async fn try_claim(
         &self,
         tx: &mut impl Executor,
         records: &[Record],

@@ -40,7 +40,7 @@ use keyway::{Engine, Failure};
 use tokio::time::timeout;
 
 use crate::driver::{
-    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error, connected,
+    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error,
     needs_read_only_check,
 };
 use crate::owner::is_serializable;
@@ -113,9 +113,9 @@ fn reject_read_only(response: &[SimpleQueryMessage]) -> Result<(), HookError> {
 /// Takes a connection from the pool.
 ///
 /// # Errors
-/// [`Failure::unavailable`], so the record waits and uses no attempt.
+/// [`Failure::connect_failed`], since nothing of the record was sent.
 pub async fn connect(pool: &Pool) -> Result<Client, Failure> {
-    connected(pool.get()).await
+    pool.get().await.map_err(Failure::connect_failed)
 }
 
 /// Returns the failure for an error of any statement: see [`crate::classify`].

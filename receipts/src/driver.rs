@@ -4,7 +4,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use keyway::{Failure, FailureAction};
-use tokio::time::sleep;
 
 use crate::executor::READ_ONLY;
 
@@ -32,21 +31,6 @@ pub(crate) fn needs_read_only_check(age: Duration, time: Duration) -> bool {
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
     age >= MIN_AGE_TO_REPLACE && at.is_some_and(|at| at.elapsed() <= time)
-}
-
-/// The min duration of a failed attempt to connect. Each key retries every second, which would flood a server that is starting.
-const MIN_FAILED_CONNECT: Duration = Duration::from_secs(1);
-
-/// Waits for a connection. A failure uses no attempt, for the same reason as that of a [claim](crate::Receipts::claim).
-pub(crate) async fn connected<C, E: Into<Failure>>(
-    connecting: impl Future<Output = Result<C, E>>,
-) -> Result<C, Failure> {
-    let began = Instant::now();
-    let result = connecting.await.map_err(Failure::unavailable);
-    if result.is_err() {
-        sleep(MIN_FAILED_CONNECT.saturating_sub(began.elapsed())).await;
-    }
-    result
 }
 
 /// The pruner's executor. It is private, so that no claim can run on a pool.

@@ -36,7 +36,7 @@ use sqlx::{Error, PgConnection, PgPool, PgTransaction, Postgres, Row as _};
 use tokio::time::timeout;
 
 use crate::driver::{
-    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error, connected,
+    Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, SHOW_READ_ONLY, classify_server_error,
     needs_read_only_check,
 };
 use crate::owner::is_serializable;
@@ -74,16 +74,13 @@ async fn is_reusable(connection: &mut PgConnection, age: Duration) -> Result<boo
 /// their server goes silent.
 ///
 /// # Errors
-/// [`Failure::unavailable`], so the record waits and uses no attempt.
+/// [`Failure::connect_failed`].
 pub async fn connect(pool: &PgPool) -> Result<Connection, Failure> {
-    let acquire = async {
-        let result = pool.acquire().await;
-        if matches!(result, Err(Error::PoolTimedOut)) {
-            close_idle(pool);
-        }
-        result
-    };
-    connected(acquire).await.map(Connection)
+    let result = pool.acquire().await;
+    if matches!(result, Err(Error::PoolTimedOut)) {
+        close_idle(pool);
+    }
+    result.map(Connection).map_err(Failure::connect_failed)
 }
 
 /// If the server is silent, each of these would cost another call its timeout.
@@ -101,10 +98,10 @@ impl Connection {
     /// Begins the transaction for a [claim](Receipts::claim).
     ///
     /// # Errors
-    /// As [`connect`].
+    /// [`Failure::connect_failed`], since nothing of the record was sent.
     pub async fn begin(&mut self) -> Result<PgTransaction<'_>, Failure> {
         let result = sqlx::Connection::begin(&mut *self.0).await;
-        result.map_err(Failure::unavailable)
+        result.map_err(Failure::connect_failed)
     }
 }
 

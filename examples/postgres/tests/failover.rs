@@ -15,7 +15,7 @@ use crate::schema::{SCHEMA_0_1_7, Schema, Session, prune};
 use crate::service::Variant;
 
 const TROUBLE: &str = "trouble database_restored: ";
-const WAITING: &str = "unavailable: waiting for the database";
+const WAITING: &str = "failed: waiting for the database";
 
 fn verify(scenario: fn(&Postgres, &mut Ledger<'_>, Member)) {
     for_each_handler(&[Variant::Ledger, Variant::Sqlx], |handler| {
@@ -237,7 +237,7 @@ fn backup_from_before_the_upgrade() {
     restore();
     ledger.schema.reconnect();
     ledger.pay();
-    member.until_logged("unavailable: the receipts' schema is out of date");
+    member.until_logged("failed: the receipts' schema is out of date");
     ledger.schema.query(keyway_receipts::SCHEMA);
     create_service_role(&ledger.schema);
     repair(&mut ledger, member);

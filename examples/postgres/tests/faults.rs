@@ -106,7 +106,7 @@ fn database_restart() {
             ledger.schema.server.crash();
             drop(response);
             ledger.pay();
-            member.until_logged("unavailable: ");
+            member.until_logged("connect failed: ");
             ledger.schema.server.start();
             ledger.schema.reconnect();
             ledger.finish(member);

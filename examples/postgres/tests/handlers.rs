@@ -209,7 +209,7 @@ fn errors_are_classified() {
     let refused = RUNTIME
         .block_on(connect(&schema.pool(server.port())))
         .unwrap_err();
-    assert_eq!(refused.action(), FailureAction::Unavailable);
+    assert_eq!(refused, Failure::connect_failed(refused.reason().as_str()));
 }
 
 #[test]

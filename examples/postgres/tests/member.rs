@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs, thread};
 
-use keyway::{CommitMode, Failure, FailureAction, Keyway, StartAt};
+use keyway::{CommitMode, Failure, Keyway, StartAt};
 use keyway_postgres::database;
 use keyway_tests::command::Running;
 use keyway_tests::wait;
@@ -181,7 +181,7 @@ async fn run() {
 fn log_failure(result: Result<usize, &Failure>) {
     let Err(failure) = result else { return };
     match failure.reason().as_str() {
-        text if failure.action() == FailureAction::Unavailable => println!("unavailable: {text}"),
+        text if *failure == Failure::connect_failed(text) => println!("connect failed: {text}"),
         text if *failure == Failure::connection_lost(text) => println!("connection lost: {text}"),
         text => println!("failed: {text}"),
     }

@@ -167,34 +167,3 @@ fn payment_with_a_rejected_event_is_booked_once() {
         }
     }
 }
-
-/// Whether a record was applied is unknown until its claim succeeds, so a replay of its dead letter could apply it again.
-#[test]
-fn failing_claim_gives_up_nothing() {
-    let second = Duration::from_secs(1);
-    for batch_max in [1, 8] {
-        let (schema, receipts) = (Schema::create(Postgres::shared()), Receipts::new("ledger"));
-        let builder = service(&schema, "ledger", &receipts, batch_max)
-            .retry(Retry::every(second).attempts(3, Exhausted::DeadLetter))
-            .dead_letters(DeadLetters::headers("dead"));
-        let mut engine = TestEngine::new(builder).unwrap();
-        for cents in ["1", "10"] {
-            engine.feed("payments", 0, "a", cents);
-        }
-        engine.settle(TIMEOUT);
-        assert_eq!(schema.query(BALANCES), ["a=11"]);
-
-        schema.query("ALTER TABLE receipt_outputs RENAME TO away");
-        engine.crash();
-        for _ in 0..30 {
-            engine.settle(TIMEOUT).advance(second);
-        }
-        assert_eq!(engine.dead_letters().len(), 0);
-        assert_eq!(engine.outputs().len(), 2);
-
-        schema.query("ALTER TABLE away RENAME TO receipt_outputs");
-        engine.settle(TIMEOUT).advance(2 * second).settle(TIMEOUT);
-        assert_eq!(engine.outputs().len(), 4);
-        assert_eq!(schema.query(BALANCES), ["a=11"]);
-    }
-}
