@@ -5,7 +5,7 @@
 //!   has a receipt, or lies in a pruned range? ----------- yes --> its stored outputs, if any
 //!   another group's replay? ----------------------------- yes --> skip
 //!   an own replay, whose handler had returned outputs? -- yes --> skip
-//!   an own replay, of which another copy was applied? --- yes --> skip
+//!   an own replay, whose record or copy was applied? ---- yes --> skip
 //!   otherwise it is new
 //! ```
 
@@ -13,7 +13,7 @@ use std::slice;
 use std::sync::atomic::Ordering;
 
 use keyway::__private::{group_of_record, replay_of};
-use keyway::{Failure, Outcome, Output, Record, RecordOrigin};
+use keyway::{Failure, Outcome, Output, Record};
 
 use crate::executor::{Executor, call, unexpected_result};
 use crate::owner::Owner;
@@ -70,17 +70,7 @@ impl Receipts {
             let (Claim::New, Some(replay)) = (&claim, replay_of(record)) else {
                 continue;
             };
-            let is_own = owner.is_or_was(&replay.group);
-            if is_own && replay.had_outputs {
-                tracing::warn!(
-                    record = %replay.first.id,
-                    "skipping a replay whose record was applied before its outputs failed: publish those yourself"
-                );
-            }
-            if !is_own
-                || replay.had_outputs
-                || !self.claim_replay(tx, &owner, &replay.first).await?
-            {
+            if !self.claim_replay(tx, &owner, record, &replay).await? {
                 self.0.skipped_replays.fetch_add(1, Ordering::Relaxed);
                 *claim = Claim::Repeat(Outcome::Skip);
             }
@@ -88,25 +78,8 @@ impl Receipts {
         Ok(claims)
     }
 
-    /// Returns true for the first copy of a replayed record. A dead letter can be written twice and replayed twice, at any time,
-    /// so these receipts have a log of their own, which is never pruned.
-    async fn claim_replay(
-        &self,
-        tx: &mut impl Executor,
-        owner: &Owner,
-        first: &RecordOrigin,
-    ) -> Result<bool, Failure> {
-        // Without it, another record may have had this position before the topic was recreated.
-        let Some(topic) = first.topic_id else {
-            return Ok(true);
-        };
-        let log = format!("{}.replayed", self.log(topic, first.id.partition));
-        let position = vec![log, first.id.offset.to_string()];
-        Ok(self.insert_receipts(tx, owner, None, position).await? == [Claim::New])
-    }
-
     /// Inserts the receipts with one statement, which first makes the `check` for a restore.
-    async fn insert_receipts(
+    pub(crate) async fn insert_receipts(
         &self,
         tx: &mut impl Executor,
         owner: &Owner,

@@ -9,6 +9,7 @@ mod executor;
 mod outputs;
 mod owner;
 mod prune;
+mod replays;
 mod restore;
 #[cfg(feature = "with-sqlx-0_9")]
 pub mod sqlx_0_9;

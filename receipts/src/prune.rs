@@ -202,6 +202,8 @@ impl<'p> Pruner<'p> {
     ) -> Result<bool, Failure> {
         let (receipts, ranges) = (self.receipts, ranges_of_member(self.engine));
         let (partition, committed) = (&status.partition, committed_range(status));
+        let keep = receipts.keep_dead_letters(pool, self.engine, partition, &log);
+        timeout(QUERY_TIMEOUT, keep).await??;
         let (inherited, generation) = ranges.unchecked(receipts.id(), &receipts.0.name);
         let newest = || receipts.newest().map(|(range, _)| range);
         let progress = self.logs.entry(log.clone()).or_default();

@@ -371,6 +371,13 @@ BEGIN
         INSERT INTO receipt_outputs
         SELECT * FROM unnest(request[2 : size + 1], request[size + 2 : 2 * size + 1]::bigint[], request[2 * size + 2 :]);
         RETURN '{}';
+    -- Copies the receipts of dead letters, if they have any, to the log in which their replays are claimed.
+    WHEN 'keep' THEN
+        INSERT INTO receipts SELECT request[3], kafka_offset FROM receipts
+        WHERE log = request[2] AND kafka_offset = ANY (request[4 :]::bigint[]) ORDER BY 2 ON CONFLICT DO NOTHING;
+        INSERT INTO receipt_outputs SELECT request[3], kafka_offset, outputs FROM receipt_outputs
+        WHERE log = request[2] AND kafka_offset = ANY (request[4 :]::bigint[]) ON CONFLICT DO NOTHING;
+        RETURN '{}';
     WHEN 'register' THEN
         -- No group has an empty name.
         RETURN (register_receipts(request[2], request[3])).groups || ARRAY['', receipts_version()::text, current_setting('transaction_isolation')];

@@ -3,6 +3,7 @@
 pub(crate) mod bounds;
 pub(crate) mod causal_status;
 pub(crate) mod context;
+mod dead_letter_offsets;
 pub mod dead_letters;
 pub mod decode;
 mod displayed;

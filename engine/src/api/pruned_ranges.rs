@@ -7,6 +7,8 @@
 //!
 //! A pruner writes to its database in the transaction that checks the inherited ranges. A backup that lacks any of those also
 //! lacks that write, so the pruner's newest range then stands for them all.
+//!
+//! Each pruner also learns here which records have become dead letters, so that it keeps their receipts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,6 +16,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use keyway_core::PartitionSlot;
 use keyway_rider::descriptor::fingerprint;
 use keyway_rider::pruned::PrunedRange;
+
+use super::dead_letter_offsets::DeadLetterOffsets;
+use crate::kafka::TopicPartition;
 
 /// The max number of partitions in one commit that store the section. A transaction's offsets must fit into one request, and any
 /// partition's section is enough to find a restore.
@@ -41,6 +46,7 @@ struct Pruner {
     checked: Generation,
     newest: Option<PrunedRange>,
     is_running: bool,
+    dead_letters: DeadLetterOffsets,
 }
 
 impl PrunedRanges {
@@ -55,6 +61,7 @@ impl PrunedRanges {
             checked: Generation::default(),
             newest: None,
             is_running: true,
+            dead_letters: DeadLetterOffsets::default(),
         };
         let pruners = &mut self.lock().pruners;
         pruners.retain(|_, it| it.is_running || it.name != pruner.name);
@@ -87,6 +94,34 @@ impl PrunedRanges {
     pub fn set_newest(&self, source: usize, checked: Generation, newest: Option<PrunedRange>) {
         if let Some(pruner) = self.lock().pruners.get_mut(&source) {
             (pruner.checked, pruner.newest) = (checked, newest);
+        }
+    }
+
+    /// Returns up to `max` offsets of dead letters, from `start` on, whose receipts the source's pruner has yet to keep.
+    pub fn dead_letters(
+        &self,
+        source: usize,
+        partition: &TopicPartition,
+        start: i64,
+        max: usize,
+    ) -> Vec<i64> {
+        let state = self.lock();
+        let pruner = state.pruners.get(&source).into_iter();
+        let offsets = pruner.flat_map(|it| it.dead_letters.iter_from(partition, start));
+        offsets.take(max).collect()
+    }
+
+    /// Records that a pruner has kept the receipts of these dead letters.
+    pub fn forget_dead_letters(&self, source: usize, partition: &TopicPartition, offsets: &[i64]) {
+        if let Some(pruner) = self.lock().pruners.get_mut(&source) {
+            pruner.dead_letters.remove(partition, offsets);
+        }
+    }
+
+    /// Records a dead letter whose record may have been applied. Call it before the status shows its offset as committed.
+    pub(crate) fn add_dead_letter(&self, partition: &TopicPartition, offset: i64) {
+        for pruner in self.lock().pruners.values_mut().filter(|it| it.is_running) {
+            pruner.dead_letters.insert(partition, offset);
         }
     }
 

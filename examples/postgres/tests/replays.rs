@@ -1,15 +1,21 @@
 //! Replayed dead letters, and the group that owns a name.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use deadpool_postgres::Pool;
 use keyway::dead_letters::DeadLetter;
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Failure, Keyway, Record, Retry};
-use keyway_receipts::{Receipts, sqlx_0_9};
+use keyway_postgres::database::{classify, connect};
+use keyway_postgres::ledger::add_and_commit;
+use keyway_receipts::deadpool_postgres_0_15::prune_forever;
+use keyway_receipts::{Claim, Receipts, sqlx_0_9};
 use keyway_tests::postgres::Postgres;
+use tokio::time::timeout;
 
 use crate::TIMEOUT;
-use crate::handlers::BALANCES;
+use crate::handlers::{BALANCES, set_up, start, until_completed};
 use crate::payments::{Payments, book_batch};
 use crate::schema::{RUNTIME, Schema};
 
@@ -165,5 +171,75 @@ fn payment_with_a_rejected_event_is_booked_once() {
             assert_eq!(schema.query(BALANCES), ["a=100"]);
             assert_eq!(receipts.skipped_replays(), u64::from(is_booked));
         }
+    }
+}
+
+/// Fails each payment in the way that its account names, and books its replay.
+async fn fail_once((pool, receipts): (Pool, Receipts), record: Record) -> Result<(), Failure> {
+    let is_replay = record.header("keyway.replay")?.is_some();
+    let fails = |account: &str| !is_replay && record.key() == Some(account.as_bytes());
+    let mut client = connect(&pool).await?;
+    let mut tx = client.transaction().await.map_err(classify)?;
+    if receipts.claim(&mut tx, &record).await? != Claim::New {
+        return Ok(());
+    }
+    if fails("rolled-back") {
+        return Err("a deadlock".into());
+    }
+    if fails("invalid") {
+        // As in a batch whose other records are valid.
+        tx.commit().await.map_err(classify)?;
+        return Err(Failure::give_up("invalid"));
+    }
+    let payments = vec![(record.key(), record.value())];
+    add_and_commit(tx, payments).await.map_err(classify)?;
+    if fails("committed") {
+        return Err(Failure::connection_lost("no response to the COMMIT"));
+    }
+    Ok(())
+}
+
+/// A pruner that can't reach the database is behind the replay.
+#[test]
+fn applied_dead_letter_is_not_booked_again() {
+    for is_pruned in [true, false] {
+        let ((mut cluster, schema), receipts) = (set_up(), Receipts::new("ledger"));
+        let dead = RUNTIME.block_on(cluster.extra_topic("dead")).unwrap();
+        let pool = schema.pool(schema.server.port());
+        let engine = Arc::new(start(&cluster, "ledger", |builder| {
+            builder
+                .async_handler_with((pool.clone(), receipts.clone()), fail_once)
+                .retry(Retry::every(Duration::from_secs(1)).attempts(1, Exhausted::DeadLetter))
+                .dead_letters(DeadLetters::headers(dead.as_str()))
+        }));
+        let pruners_pool = schema.pool(schema.server.port());
+        if !is_pruned {
+            pruners_pool.close();
+        }
+        let pruned = (receipts.clone(), Arc::clone(&engine));
+        let mut pruning =
+            Box::pin(async move { prune_forever(&pruned.0, &pruners_pool, &pruned.1).await });
+        // The first poll starts the pruner.
+        RUNTIME
+            .block_on(async { timeout(Duration::ZERO, &mut pruning).await })
+            .unwrap_err();
+        let pruner = RUNTIME.spawn(pruning);
+        let accounts = ["committed", "invalid", "rolled-back", "valid"];
+        cluster.produce_all(accounts.map(|it| (it, "1"))).unwrap();
+        until_completed(&engine, 4);
+        if is_pruned {
+            schema.until_count("floor FROM floors WHERE log NOT LIKE '%.replayed'", 4);
+            assert_eq!(schema.query("SELECT kafka_offset FROM receipts"), ["0"]);
+        }
+
+        let tool = Keyway::connect(cluster.bootstrap())
+            .group("tool")
+            .topics([dead])
+            .handler(|it: &Record| DeadLetter::open(it).map(|it| it.replay()));
+        let _tool = tool.build().unwrap().start().unwrap();
+        until_completed(&engine, 7);
+        assert_eq!(schema.query(BALANCES), accounts.map(|it| format!("{it}=1")));
+        assert_eq!(receipts.skipped_replays(), 1);
+        pruner.abort();
     }
 }

@@ -63,6 +63,8 @@ pub(crate) struct FailureSummary {
     /// The error of the last attempt.
     pub(crate) error: Arc<str>,
     kind: ErrorKind,
+    /// True if the handler itself gave the record up in the last attempt.
+    pub(crate) is_permanent: bool,
 }
 
 /// Maximum bytes of a key that are shown: enough for a few UUIDs.
@@ -231,6 +233,15 @@ impl Message {
         self.with_failure(reason.as_str(), reason.kind, member)
     }
 
+    /// Records a call whose handler has given the record up for this reason.
+    pub(crate) fn with_permanent_reason(self, reason: &Reason, member: &Shared) -> Self {
+        let shared = self.with_reason(reason, member).into_shared();
+        if let Some(failures) = &mut lock(&shared.attachments).failures {
+            failures.is_permanent = true;
+        }
+        Message::Shared(shared)
+    }
+
     fn with_failure_at(self, error: Arc<str>, kind: ErrorKind, at: i64) -> Self {
         let shared = self.into_shared();
         {
@@ -241,6 +252,7 @@ impl Message {
                 last_at: at,
                 error,
                 kind,
+                is_permanent: false,
             }));
         }
         Message::Shared(shared)

@@ -108,16 +108,20 @@ impl Writes {
         Some(topic)
     }
 
-    /// Keeps the handler error of a record that becomes a dead letter.
+    /// Keeps the handler error of a record that becomes a dead letter, and tells the pruners of receipts.
     pub(super) fn record_dead_letter_cause(
         &mut self,
         cx: &Context,
         at: &TaskRef,
         payload: &Message,
     ) {
-        let cause = payload
-            .failures()
-            .map(|failures| (cx.slots.route(at.slot), failures.error));
+        let failures = payload.failures();
+        // A batch's handler commits the receipt of a record that it gives up with those of the others, and has not applied it.
+        if !failures.as_ref().is_some_and(|it| it.is_permanent) {
+            let ranges = cx.shared.pruned_ranges();
+            ranges.add_dead_letter(cx.slots.partition(at.slot), at.offset.get());
+        }
+        let cause = failures.map(|failures| (cx.slots.route(at.slot), failures.error));
         self.dead_letter_errors.last_causes.extend(cause);
     }
 
