@@ -310,6 +310,7 @@ DECLARE
     progress bigint;
     confirmed text;
     ranges text[];
+    unapplied bigint[];
     callers_path text;
     response text[];
 BEGIN
@@ -373,6 +374,12 @@ BEGIN
         RETURN '{}';
     -- Copies the receipts of dead letters, if they have any, to the log in which their replays are claimed.
     WHEN 'keep' THEN
+        -- A COMMIT can outlast its record's attempts. Only an insert of the same receipt waits for that transaction.
+        WITH inserted AS (
+            INSERT INTO receipts SELECT request[2], unnest(request[4 :]::bigint[]) ORDER BY 2 ON CONFLICT DO NOTHING RETURNING kafka_offset
+        )
+        SELECT array_agg(kafka_offset) INTO unapplied FROM inserted;
+        DELETE FROM receipts WHERE log = request[2] AND kafka_offset = ANY (unapplied);
         INSERT INTO receipts SELECT request[3], kafka_offset FROM receipts
         WHERE log = request[2] AND kafka_offset = ANY (request[4 :]::bigint[]) ORDER BY 2 ON CONFLICT DO NOTHING;
         INSERT INTO receipt_outputs SELECT request[3], kafka_offset, outputs FROM receipt_outputs

@@ -103,3 +103,24 @@ fn late_claim_keeps_its_lock() {
             .is_err()
     );
 }
+
+#[test]
+fn dead_letter_waits_for_its_open_claim() {
+    const KEEP: &str = "SELECT keyway_receipts('{keep,a,kept,6,7}')";
+    for (end, receipts) in [("COMMIT", &["a7", "kept7"][..]), ("ROLLBACK", &[])] {
+        let schema = Schema::create(Postgres::shared());
+        let handler = schema.session();
+        handler
+            .query("SET idle_in_transaction_session_timeout = '1h'")
+            .unwrap();
+        handler
+            .query("BEGIN; SELECT keyway_receipts('{claim,a,7}')")
+            .unwrap();
+        let impatient = format!("SET lock_timeout = '100ms'; {KEEP}");
+        schema.session().query(&impatient).unwrap_err();
+        handler.query(end).unwrap();
+        schema.query(KEEP);
+        let rows = schema.query("SELECT log || kafka_offset FROM receipts ORDER BY 1");
+        assert_eq!(rows, receipts);
+    }
+}
