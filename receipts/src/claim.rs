@@ -12,7 +12,7 @@
 use std::slice;
 use std::sync::atomic::Ordering;
 
-use keyway::__private::{group_of_record, replay_of};
+use keyway::__private::{group_of_record, permanent_failure, replay_of};
 use keyway::{Failure, Outcome, Output, Record};
 
 use crate::executor::{Executor, call, unexpected_result};
@@ -51,6 +51,8 @@ impl Receipts {
 
     /// Like [`Receipts::claim`], with one statement for a batch. Returns a claim for each record, in order.
     ///
+    /// A committed claim counts as applied. So if one record is bad, roll back and return its error for the whole batch.
+    ///
     /// # Errors
     /// As [`Receipts::claim`].
     pub async fn claim_batch(
@@ -67,6 +69,12 @@ impl Receipts {
         let check = self.restore_check(first);
         let mut claims = self.insert_receipts(tx, &owner, check, positions).await?;
         for (record, claim) in records.iter().zip(&mut claims) {
+            // A batch has committed this receipt and given the record up. It runs again behind a rejected output, or from a hold.
+            if let Some(failure) = permanent_failure(record)
+                && *claim == Claim::Repeat(Outcome::Done)
+            {
+                *claim = Claim::Repeat(failure.into());
+            }
             let (Claim::New, Some(replay)) = (&claim, replay_of(record)) else {
                 continue;
             };

@@ -342,7 +342,7 @@ impl Failure {
         self.with_action(Action::Retry(None))
     }
 
-    fn with_action(self, action: Action) -> Self {
+    pub(crate) fn with_action(self, action: Action) -> Self {
         Self { action, ..self }
     }
 }

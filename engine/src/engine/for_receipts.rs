@@ -34,6 +34,12 @@ pub fn replay_of(record: &Record) -> Option<Replay> {
     Replay::decode(record.header(REPLAY_HEADER).ok()??.value()?, record.topic())
 }
 
+/// Returns the failure with which the handler gave a record up in its previous call.
+pub fn permanent_failure(record: &Record) -> Option<Failure> {
+    let failures = record.failures()?;
+    Some(Failure::from(&*failures.error).with_action(failures.permanent?))
+}
+
 /// Returns the offsets that this assignment has read and committed.
 pub fn committed_range(status: &PartitionStatus) -> Range<i64> {
     status.start..status.committed.unwrap_or(0).max(status.start)

@@ -349,13 +349,13 @@ fn failure_verdict(
         ),
         Action::Conflict { .. } => retry_verdict(payload, Some(CONFLICT_DELAY), cause),
         Action::GiveUp => Verdict::GiveUp {
-            payload: payload.with_permanent_reason(reason, shared),
+            payload: payload.with_permanent_failure(failure, shared),
         },
         Action::DeadLetter => Verdict::DeadLetter {
-            payload: payload.with_permanent_reason(reason, shared),
+            payload: payload.with_permanent_failure(failure, shared),
         },
         Action::Hold => Verdict::Hold {
-            payload: payload.with_permanent_reason(reason, shared),
+            payload: payload.with_permanent_failure(failure, shared),
         },
         Action::Stop => Verdict::Stop {
             payload,

@@ -61,7 +61,7 @@ fn upsert_keeps_latest_value() {
 }
 
 #[track_caller]
-fn until_on_hold(engine: &Engine, records: usize) {
+pub(crate) fn until_on_hold(engine: &Engine, records: usize) {
     wait::until("records on hold", TIMEOUT, || {
         let on_hold: usize = engine.status().partitions.iter().map(|it| it.on_hold).sum();
         count::exactly(on_hold, records).then_some(())

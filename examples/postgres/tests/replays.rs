@@ -6,7 +6,9 @@ use std::time::Duration;
 use deadpool_postgres::Pool;
 use keyway::dead_letters::DeadLetter;
 use keyway::testing::{TestEngine, TestRecord};
-use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Failure, Keyway, Record, Retry};
+use keyway::{
+    Builder, CommitMode, DeadLetters, Exhausted, Failure, Keyway, Outcome, Record, Retry,
+};
 use keyway_postgres::database::{classify, connect};
 use keyway_postgres::ledger::add_and_commit;
 use keyway_receipts::deadpool_postgres_0_15::prune_forever;
@@ -15,7 +17,7 @@ use keyway_tests::postgres::Postgres;
 use tokio::time::timeout;
 
 use crate::TIMEOUT;
-use crate::handlers::{BALANCES, set_up, start, until_completed};
+use crate::handlers::{BALANCES, set_up, start, until_completed, until_on_hold};
 use crate::payments::{Payments, book_batch};
 use crate::schema::{RUNTIME, Schema};
 
@@ -180,8 +182,10 @@ async fn fail_once((pool, receipts): (Pool, Receipts), record: Record) -> Result
     let fails = |account: &str| !is_replay && record.key() == Some(account.as_bytes());
     let mut client = connect(&pool).await?;
     let mut tx = client.transaction().await.map_err(classify)?;
-    if receipts.claim(&mut tx, &record).await? != Claim::New {
-        return Ok(());
+    match receipts.claim(&mut tx, &record).await? {
+        Claim::Repeat(Outcome::Failed(failure)) => return Err(failure),
+        Claim::Repeat(_) => return Ok(()),
+        Claim::New => {}
     }
     if fails("rolled-back") {
         return Err("a deadlock".into());
@@ -242,4 +246,23 @@ fn applied_dead_letter_is_not_booked_again() {
         assert_eq!(receipts.skipped_replays(), 1);
         pruner.abort();
     }
+}
+
+/// Only the account `committed` was applied.
+#[test]
+fn given_up_record_does_not_pass_as_a_repeat() {
+    let (cluster, schema) = set_up();
+    let state = (schema.pool(schema.server.port()), Receipts::new("ledger"));
+    let engine = start(&cluster, "ledger", |builder| {
+        let once = Retry::every(Duration::from_secs(1)).attempts(1, Exhausted::Hold);
+        builder.async_handler_with(state, fail_once).retry(once)
+    });
+    let payments = [("committed", "1"), ("invalid", "1")];
+    cluster.produce_all(payments).unwrap();
+    until_on_hold(&engine, 2);
+    engine.retry_all().unwrap();
+    until_completed(&engine, 1);
+    until_on_hold(&engine, 1);
+    assert_eq!(engine.status().completed, 1);
+    assert_eq!(schema.query(BALANCES), ["committed=1"]);
 }

@@ -8,6 +8,7 @@ use keyway_core::{AttemptError, ErrorKind, OverloadHooks, PayloadAccessors, Pref
 use keyway_offsets::KeySelector;
 
 use crate::api::context::Shared;
+use crate::api::failure::{Failure, FailureAction};
 use crate::api::outcome::{Outcome, Reason};
 use crate::api::output::PackedOutputs;
 use crate::api::trace::{OpenSpan, Traced};
@@ -63,8 +64,8 @@ pub(crate) struct FailureSummary {
     /// The error of the last attempt.
     pub(crate) error: Arc<str>,
     kind: ErrorKind,
-    /// True if the handler itself gave the record up in the last attempt.
-    pub(crate) is_permanent: bool,
+    /// Set if the handler itself gave the record up in the last attempt.
+    pub(crate) permanent: Option<FailureAction>,
 }
 
 /// Maximum bytes of a key that are shown: enough for a few UUIDs.
@@ -233,11 +234,11 @@ impl Message {
         self.with_failure(reason.as_str(), reason.kind, member)
     }
 
-    /// Records a call whose handler has given the record up for this reason.
-    pub(crate) fn with_permanent_reason(self, reason: &Reason, member: &Shared) -> Self {
-        let shared = self.with_reason(reason, member).into_shared();
+    /// Records a call whose handler has given the record up.
+    pub(crate) fn with_permanent_failure(self, failure: &Failure, member: &Shared) -> Self {
+        let shared = self.with_reason(failure.reason(), member).into_shared();
         if let Some(failures) = &mut lock(&shared.attachments).failures {
-            failures.is_permanent = true;
+            failures.permanent = Some(failure.action());
         }
         Message::Shared(shared)
     }
@@ -252,7 +253,7 @@ impl Message {
                 last_at: at,
                 error,
                 kind,
-                is_permanent: false,
+                permanent: None,
             }));
         }
         Message::Shared(shared)

@@ -116,8 +116,8 @@ impl Writes {
         payload: &Message,
     ) {
         let failures = payload.failures();
-        // A batch's handler commits the receipt of a record that it gives up with those of the others, and has not applied it.
-        if !failures.as_ref().is_some_and(|it| it.is_permanent) {
+        // A batch's handler may have committed the receipt of a record that it gives up, without applying it.
+        if failures.as_ref().is_none_or(|it| it.permanent.is_none()) {
             let ranges = cx.shared.pruned_ranges();
             ranges.add_dead_letter(cx.slots.partition(at.slot), at.offset.get());
         }
