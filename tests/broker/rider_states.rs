@@ -301,8 +301,12 @@ fn undecodable_metadata_is_an_unreadable_rider() {
         .member(Fault::PanicsIn("restore"))
         .start()
         .join_failed();
-    assert!(error.to_string().contains("scrub --all"), "{error}");
-    assert_eq!(group(world, "scrub", &["--all", "--yes"]).code, 0);
+    let scope = format!("{}:0", world.topic);
+    for advice in ["needs `--all`", &format!("scrub --topic {scope}`")] {
+        assert!(error.to_string().contains(advice), "{error}");
+    }
+    let scrubbed = group(world, "scrub", &["--topic", &scope, "--all", "--yes"]);
+    assert_eq!(scrubbed.code, 0);
     assert_eq!(world.committed()[0].metadata, b"");
 }
 
