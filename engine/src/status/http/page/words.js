@@ -234,7 +234,7 @@ const TROUBLES = {
   no_stamps: () => ({
     title: "No record has a stamp",
     next: "Effects can start before their causes until their senders stamp them.",
-    advice: "Set stamp_outputs (--stamp-outputs) in the services that write these topics.",
+    advice: "Set stamp_outputs (--stamp-outputs) in the services that write effects to these topics.",
   }),
   metadata_not_stored: () => ({
     title: "The broker does not store commit metadata",
