@@ -175,14 +175,10 @@ impl<'c> Wide<'c> {
         self.until_stored(self.total(), |it| !earlier.contains(&writer(it)));
         let status = engine.status();
         stop(engine);
-        assert!(
-            status
-                .troubles
-                .iter()
-                .all(|it| it.kind == TroubleKind::KeyFails),
-            "{:?}",
-            status.troubles
-        );
+        // A plain producer wrote the records, and half of them are stuck.
+        let expected = [TroubleKind::NoStamps, TroubleKind::KeyFails];
+        let mut troubles = status.troubles.iter();
+        assert_eq!(troubles.find(|it| !expected.contains(&it.kind)), None);
         assert_eq!(status.completed, 0);
         assert_eq!(
             *restored.lock().expect("no panic"),

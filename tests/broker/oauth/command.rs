@@ -347,7 +347,7 @@ fn providers_properties_file_works_as_downloaded() {
     ]);
     assert_eq!((run.code, &run.json["records"]), (0, &json!(1)), "{run:?}");
     assert_eq!(
-        run_json(&["group", "inspect", "--config", path, "g"]).json["remaining"],
+        run_json(&["group", "inspect", "--config", path, "-G", "g"]).json["remaining"],
         0
     );
 }
