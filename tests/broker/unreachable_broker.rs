@@ -111,13 +111,14 @@ fn each_broker_in_turn_is_unreachable() {
     assert!(unrelated > 0);
 }
 
-/// Each preparation has a new client. Only the first ones may wait for the cross-check with a broker that is down.
+/// Each assignment has new clients. Only the first ones may wait for the cross-check with a broker that is down.
 #[test]
 #[ignore = "costs"]
 fn preparations_try_an_unresponsive_broker_last() {
     const PARTITIONS: usize = 48;
+    const PER_ASSIGNMENT: usize = 8;
     const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-    let world = World::new(PARTITIONS as i32);
+    let world = World::new(PER_ASSIGNMENT as i32);
     let cluster = SimulatedCluster::start(world.cluster, NODES as u8);
     cluster.take_down(2);
     let (sender, durations) = mpsc::channel();
@@ -135,10 +136,15 @@ fn preparations_try_an_unresponsive_broker_last() {
     let member = member
         .property("bootstrap.servers", &cluster.address())
         .start();
-    let waited = (0..PARTITIONS)
-        .map(|_| durations.recv_timeout(WAIT_TIMEOUT).expect("a preparation"))
-        .filter(|took| *took >= CROSS_CHECK_TIMEOUT)
-        .count();
+    let mut waited = 0;
+    for prepared in 0..PARTITIONS {
+        if prepared > 0 && prepared.is_multiple_of(PER_ASSIGNMENT) {
+            let partitions = (prepared + PER_ASSIGNMENT) as i32;
+            world.cluster.add_partitions(&world.topic, partitions);
+        }
+        let took = durations.recv_timeout(WAIT_TIMEOUT).expect("a preparation");
+        waited += usize::from(took >= CROSS_CHECK_TIMEOUT);
+    }
     assert!((1..=PARTITIONS / 3).contains(&waited), "{waited}");
     member.end();
 }

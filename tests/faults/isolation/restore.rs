@@ -8,7 +8,7 @@ use keyway_tests::cluster::{self, Cluster};
 
 use crate::fleet::WAIT_TIMEOUT;
 
-/// Each is read by a client of its own, which connects to a random node.
+/// They are read by several clients, each of which connects to a random node.
 const PARTITIONS: i32 = 16;
 
 #[test]
