@@ -112,14 +112,14 @@ fn literal_acl_must_match_the_id() {
         cluster.grant(Resource::Topic(&pipeline.topic));
         cluster.grant(Resource::OutputTopic(&pipeline.out));
         cluster.grant(Resource::Group(group));
-        let start_reader = || {
+        let start_reader = |instance| {
             let builder = static_copying_builder(&pipeline, instance);
             start(READER.iter().fold(builder, |builder, (name, value)| {
                 builder.property(name, value)
             }))
         };
         if !is_covered {
-            let engine = start_reader();
+            let engine = start_reader(instance);
             let ended = wait::until("the member stops", STEP_TIMEOUT, || engine.ended());
             let error = ended.expect_err("a stop with an error").to_string();
             assert!(
@@ -128,7 +128,8 @@ fn literal_acl_must_match_the_id() {
             );
             cluster.grant(Resource::TransactionalIds(group));
         }
-        let engine = start_reader();
+        // Under the consumer protocol, a member that stops while it joins keeps its instance id for a session.
+        let engine = start_reader(if is_covered { instance } else { "pod-1" });
         until_complete(&engine, 100);
         drain_and_wait(&engine);
         assert_each_once(&pipeline.outputs(), 100);

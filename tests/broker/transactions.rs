@@ -117,8 +117,10 @@ fn by_key(outputs: &[Received]) -> BTreeMap<String, Vec<u64>> {
 #[track_caller]
 pub(crate) fn until_complete(engine: &Engine, records: u64) -> Arc<Status> {
     wait::until("all records are complete", STEP_TIMEOUT, || {
-        let status = engine.status();
-        count::exactly(status.completed, records).then_some(status)
+        let (ended, status) = (engine.ended(), engine.status());
+        let is_complete = count::exactly(status.completed, records);
+        assert!(is_complete || ended.is_none(), "{ended:?}");
+        is_complete.then_some(status)
     })
 }
 
