@@ -112,14 +112,16 @@ fn literal_acl_must_match_the_id() {
         cluster.grant(Resource::Topic(&pipeline.topic));
         cluster.grant(Resource::OutputTopic(&pipeline.out));
         cluster.grant(Resource::Group(group));
-        let start_reader = |instance| {
-            let builder = static_copying_builder(&pipeline, instance);
+        let start_reader = || {
+            // Under the consumer protocol, a member that stops while it joins keeps its instance id for a session.
+            let builder =
+                static_copying_builder(&pipeline, instance).property("group.protocol", "classic");
             start(READER.iter().fold(builder, |builder, (name, value)| {
                 builder.property(name, value)
             }))
         };
         if !is_covered {
-            let engine = start_reader(instance);
+            let engine = start_reader();
             let ended = wait::until("the member stops", STEP_TIMEOUT, || engine.ended());
             let error = ended.expect_err("a stop with an error").to_string();
             assert!(
@@ -128,8 +130,7 @@ fn literal_acl_must_match_the_id() {
             );
             cluster.grant(Resource::TransactionalIds(group));
         }
-        // Under the consumer protocol, a member that stops while it joins keeps its instance id for a session.
-        let engine = start_reader(if is_covered { instance } else { "pod-1" });
+        let engine = start_reader();
         until_complete(&engine, 100);
         drain_and_wait(&engine);
         assert_each_once(&pipeline.outputs(), 100);
