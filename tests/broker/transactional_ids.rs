@@ -113,9 +113,11 @@ fn literal_acl_must_match_the_id() {
         cluster.grant(Resource::OutputTopic(&pipeline.out));
         cluster.grant(Resource::Group(group));
         let start_reader = || {
+            let mut builder = static_copying_builder(&pipeline, instance);
             // Under the consumer protocol, a member that stops while it joins keeps its instance id for a session.
-            let builder =
-                static_copying_builder(&pipeline, instance).property("group.protocol", "classic");
+            if !is_covered {
+                builder = builder.property("group.protocol", "classic");
+            }
             start(READER.iter().fold(builder, |builder, (name, value)| {
                 builder.property(name, value)
             }))
